@@ -9,6 +9,7 @@ from pathlib import Path
 
 import connect
 import mirror
+import monitors
 import share_tools
 import spark
 import streams_groups
@@ -62,6 +63,7 @@ CHECKS: list[tuple[str, str, str, str, Callable[[str, Path], str]]] = [
     ("mirror", "MirrorMaker 2", KAFKA, "copies a topic and a group's offsets to a second cluster", mirror.check),
     ("quixstreams", "Quix Streams", pinned("quixstreams", "quixstreams"), RESTORED, client_test("quixstreams", "all counts exact")),
     ("spark", "Spark Structured Streaming", spark.VERSION, f"{KILLED}, then restarts from its checkpoint", spark.check),
+    ("monitors", "kminion and Burrow", "newest", "lags beside a busy queue, while a topic is deleted", monitors.check),
     ("java", "Kafka's console producer and consumer", KAFKA, SECURED + TOOLS, client_test("java", "each way works")),
     ("java-newer", "Java client and tools", NEWER_KAFKA, "the newest API versions", client_test("java-4.4.0", "all work")),
     ("franz-go", "franz-go", CLIENTS["franz-go"].version, SECURED, client_test("franz-go", "each way works")),

@@ -11,6 +11,7 @@ ROOT = Path(__file__).resolve().parents[2]
 SCRIPT = "scripts/write-figures"
 RESULTS = "crates/testing/faults/results.tsv"
 ENVIRONMENTS = "crates/testing/faults/environments.tsv"
+PAUSES = "tests/clients/pauses.tsv"
 PERFORMANCE = "docs/reference/performance.md"
 RECORD = "docs/reference/failure-record.md"
 
@@ -19,7 +20,7 @@ class Figures(unittest.TestCase):
     def setUp(self):
         self.root = Path(tempfile.mkdtemp())
         self.addCleanup(shutil.rmtree, self.root)
-        for name in (SCRIPT, RESULTS, ENVIRONMENTS, PERFORMANCE, RECORD, "README.md"):
+        for name in (SCRIPT, RESULTS, ENVIRONMENTS, PAUSES, PERFORMANCE, RECORD, "README.md"):
             (self.root / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, self.root / name)
 

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 # API keys and versions: in each case the last version without compact encodings.
 PRODUCE, FETCH, LIST_OFFSETS, END_OF_EPOCH = (0, 8), (1, 11), (2, 4), (23, 3)
-ELECT_LEADERS = (43, 1)
+ELECT_LEADERS, API_VERSIONS = (43, 1), (18, 3)
 CODECS = {0: "none", 1: "gzip", 2: "snappy", 3: "lz4", 4: "zstd"}
 HEADER = struct.Struct(">qiibIhiqqqhii")
 
@@ -106,6 +106,8 @@ class Connection:
     def __init__(self, address):
         host, port = address.rsplit(":", 1)
         self.stream = socket.create_connection((host, int(port)), timeout=30)
+        # Only a client with the software name "klamm" sees every record of __consumer_offsets.
+        self.call(API_VERSIONS, b"\x00\x06klamm\x021\x00")
 
     def __enter__(self):
         return self

@@ -4,6 +4,7 @@ use std::num::ParseIntError;
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow};
+use klamm_broker::coordinator::HISTORY_TOPIC;
 use klamm_client::ErrorCode;
 use klamm_client::admin::{Admin, ConfigResource, ConfigSource, PartitionDescription, TopicDescription};
 use klamm_types::TopicId;
@@ -157,6 +158,8 @@ async fn execute(args: &Args) -> Result<(), Failure> {
     }
     let filter = topic_filter(args.topic.as_deref().unwrap_or(".*")).context("--topic")?;
     let mut topics = admin.describe_all_topics().await?;
+    // Kafka's clients get this topic only if they name it.
+    topics.retain(|topic| topic.name != HISTORY_TOPIC || args.topic.as_deref() == Some(HISTORY_TOPIC));
     topics.retain(|topic| !(args.exclude_internal && is_internal(topic)));
     let id = args.topic_id.as_ref().filter(|id| **id != TopicId::ZERO.to_string());
     topics.retain(|topic| match id {

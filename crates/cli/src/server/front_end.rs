@@ -36,6 +36,7 @@ pub(super) fn settings(config: &NodeConfig) -> anyhow::Result<Settings> {
         idle_max: Duration::from_millis(config.connections_idle_ms_max),
         fetch_sessions_max: config.max_incremental_fetch_session_cache_slots,
         share_sessions_max: config.group_share_max_share_sessions,
+        prompted_clients: config.prompted_clients,
         ..Settings::default()
     })
 }

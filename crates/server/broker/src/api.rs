@@ -37,6 +37,16 @@ pub struct Transaction {
     pub generation: Generation,
 }
 
+/// The clients that a front end prompts to refresh their metadata after another broker has gone silent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PromptedClients {
+    None,
+    /// The client libraries for which the prompt is known to be harmless.
+    #[default]
+    Tested,
+    All,
+}
+
 /// Why a batch was not acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProduceError {

@@ -1,7 +1,8 @@
 //! The APIs that this front end serves, with their versions. ApiVersions lists them, requests are checked against them,
 //! and the documentation contains them as a table.
 //!
-//! An API is listed only when all of it works, because clients change their behaviour depending on the list.
+//! Clients change their behaviour depending on the list. An API is therefore listed only when all of it works, or when
+//! Klamm refuses it as a Kafka broker without that feature would.
 
 use klamm_wire::{ApiKey, VersionRange};
 
@@ -41,6 +42,10 @@ pub const ADVERTISED: &[ApiKey] = &[
     ApiKey::DescribeLogDirs,
     ApiKey::SaslAuthenticate,
     ApiKey::CreatePartitions,
+    ApiKey::CreateDelegationToken,
+    ApiKey::RenewDelegationToken,
+    ApiKey::ExpireDelegationToken,
+    ApiKey::DescribeDelegationToken,
     ApiKey::DeleteGroups,
     ApiKey::ElectLeaders,
     ApiKey::IncrementalAlterConfigs,
@@ -68,6 +73,11 @@ pub const ADVERTISED: &[ApiKey] = &[
     ApiKey::ShareAcknowledge,
     ApiKey::AddRaftVoter,
     ApiKey::RemoveRaftVoter,
+    ApiKey::InitializeShareGroupState,
+    ApiKey::ReadShareGroupState,
+    ApiKey::WriteShareGroupState,
+    ApiKey::DeleteShareGroupState,
+    ApiKey::ReadShareGroupStateSummary,
     ApiKey::StreamsGroupHeartbeat,
     ApiKey::StreamsGroupDescribe,
     ApiKey::DescribeShareGroupOffsets,
@@ -141,6 +151,12 @@ fn range(versions: VersionRange) -> String {
 fn remark(key: ApiKey) -> Option<&'static str> {
     match key {
         ApiKey::Produce => Some("as in Kafka (old librdkafka switches compression off otherwise)"),
+        key if (ApiKey::CreateDelegationToken..=ApiKey::DescribeDelegationToken).contains(&key) => {
+            Some("refused, as in Kafka with delegation tokens off")
+        }
+        key if (ApiKey::InitializeShareGroupState..=ApiKey::ReadShareGroupStateSummary).contains(&key) => {
+            Some("refused, because only Kafka's brokers send it")
+        }
         key if key.code() >= ApiKey::ManagePlan.code() => {
             Some("specific to Klamm, and listed only for clients with the software name `klamm`")
         }
@@ -198,6 +214,10 @@ mod tests {
         (35, 1, 5, 1),
         (36, 0, 2, 0),
         (37, 0, 3, 0),
+        (38, 1, 3, 1),
+        (39, 1, 2, 1),
+        (40, 1, 2, 1),
+        (41, 1, 3, 1),
         (42, 0, 3, 0),
         (43, 0, 2, 0),
         (44, 0, 1, 0),
@@ -225,6 +245,11 @@ mod tests {
         (79, 1, 2, 1),
         (80, 0, 1, 0),
         (81, 0, 0, 0),
+        (83, 0, 0, 0),
+        (84, 0, 0, 0),
+        (85, 0, 1, 0),
+        (86, 0, 0, 0),
+        (87, 0, 1, 0),
         (88, 0, 0, 0),
         (89, 0, 0, 0),
         (90, 0, 1, 0),

@@ -32,6 +32,7 @@ use crate::loggers::LoggerLevels;
 use crate::metrics::Metrics;
 use crate::net::{Budget, Listener};
 use crate::passwords::Passwords;
+use crate::prompts::{Peer, Prompts};
 use crate::quotas::{Account, Buckets};
 use crate::refused_batches::RefusedBatches;
 use crate::session::Session;
@@ -74,6 +75,7 @@ pub(crate) struct Shared {
     pub limit_log: LogLimit,
     pub audit: Audit,
     pub buckets: Arc<Buckets>,
+    pub prompts: Prompts,
     pub logger_levels: watch::Sender<LoggerLevels>,
     failed_logins: Mutex<FailedLogins>,
     fetch_sessions: Mutex<Sessions>,
@@ -119,6 +121,7 @@ impl Shared {
             login_log: LogLimit::default(),
             limit_log: LogLimit::default(),
             audit: Audit::default(),
+            prompts: Prompts::default(),
             logger_levels: watch::Sender::default(),
             failed_logins: Mutex::default(),
             fetch_sessions: Mutex::new(Sessions::new(limits)),
@@ -126,6 +129,10 @@ impl Shared {
             next_connection: AtomicU64::new(0),
             started: Instant::now(),
         }
+    }
+
+    pub fn metadata(&self) -> &dyn Metadata {
+        self.backend.as_ref()
     }
 
     /// Numbers the connections in the order in which they were opened.
@@ -189,6 +196,7 @@ pub(crate) struct Client {
     /// The idle timeout that was in effect when the client connected.
     pub idle_max: Duration,
     pub session: Session,
+    pub peer_state: Peer,
     pub response_memory: Lease,
     pub refused_batches: Mutex<RefusedBatches>,
     /// Tells offset resets from the commits of consumers.

@@ -97,7 +97,7 @@ async fn handle(client: &Client, request: &Request, served: Served) -> Answer {
         ApiKey::AlterPartitionReassignments => api::reassignments::alter(client, request).await,
         ApiKey::AlterReplicaLogDirs => api::replicas::alter_directories(client, request).await,
         ApiKey::UnregisterBroker => api::reassignments::unregister_broker(client, request).await,
-        ApiKey::InitProducerId => api::produce::init_producer_id(client, request).await,
+        ApiKey::InitProducerId => api::producer_ids::init(client, request).await,
         ApiKey::AddPartitionsToTxn => api::transactions::add_partitions(client, request).await,
         ApiKey::AddOffsetsToTxn => api::transactions::add_offsets(client, request).await,
         ApiKey::EndTxn => api::transactions::end(client, request).await,
@@ -114,6 +114,10 @@ async fn handle(client: &Client, request: &Request, served: Served) -> Answer {
         ApiKey::ManageBackups => api::backups::manage(client, request).await,
         ApiKey::AddRaftVoter => api::quorum::add_voter(client, request).await,
         ApiKey::RemoveRaftVoter => api::quorum::remove_voter(client, request).await,
+        ApiKey::CreateDelegationToken
+        | ApiKey::RenewDelegationToken
+        | ApiKey::ExpireDelegationToken
+        | ApiKey::DescribeDelegationToken => api::disabled::delegation_token(client, request),
         _ => handle_group(client, request).await,
     }
 }
@@ -143,6 +147,11 @@ async fn handle_group(client: &Client, request: &Request) -> Answer {
         ApiKey::DeleteShareGroupOffsets => api::share_offsets::delete(client, request).await,
         ApiKey::StreamsGroupHeartbeat => api::streams_groups::heartbeat(client, request).await,
         ApiKey::StreamsGroupDescribe => api::streams_groups::describe(client, request).await,
+        ApiKey::InitializeShareGroupState
+        | ApiKey::ReadShareGroupState
+        | ApiKey::WriteShareGroupState
+        | ApiKey::DeleteShareGroupState
+        | ApiKey::ReadShareGroupStateSummary => api::disabled::share_group_state(client, request),
         key => Err(RequestError::NotServed(key)),
     }
 }

@@ -3,8 +3,8 @@
 //!
 //! It decides nothing that other brokers must agree on. The broker does that, behind
 //! [`klamm_broker::backend::Backend`]. Between requests it remembers only what consumers fetch, in `fetch_sessions`
-//! and `share_sessions`, batches for unknown partitions, in `refused_batches`, and how much clients have used, in
-//! `quotas`. [`advertised`] lists the APIs and versions that are served.
+//! and `share_sessions`, batches for unknown partitions, in `refused_batches`, how much clients have used, in
+//! `quotas`, and which brokers have gone silent, in `prompts`. [`advertised`] lists the APIs and versions that are served.
 //!
 //! ```text
 //!   socket ─► net: frames, order, memory ─► dispatch ─► api/<subject>.rs ─► Backend
@@ -24,6 +24,7 @@ mod logins;
 mod metrics;
 mod net;
 mod passwords;
+mod prompts;
 mod quotas;
 mod refused_batches;
 mod session;

@@ -47,6 +47,8 @@ klamm_broker::definitions! {
     FETCH_SESSIONS_EVICTED = "fetch_sessions_evicted": Counter, "sessions", [];
     /// Open share sessions: one for each share consumer that fetches from this broker.
     SHARE_SESSIONS = "share_sessions": Gauge, "sessions", [];
+    /// Clients that were prompted to refresh their metadata because another broker had gone silent.
+    PROMPTS = "metadata_prompts": Counter, "prompts", [];
     /// Failed attempts to create a changelog or repartition topic of a streams group.
     STREAMS_TOPIC_FAILURES = "streams_topic_failures": Counter, "attempts", [];
     /// Failed authentications. A high rate may indicate password guessing.
@@ -75,6 +77,7 @@ pub struct Metrics {
     pub(crate) responses: OnceLock<Arc<ResponseMemory>>,
     pub(crate) received_bytes: Counter,
     pub(crate) sent_bytes: Counter,
+    pub(crate) prompts: Counter,
     pub(crate) streams_topic_failures: Counter,
     pub(crate) fetch_sessions: Mutex<fetch_sessions::Counts>,
     pub(crate) share_sessions: Mutex<share_sessions::Counts>,
@@ -134,6 +137,7 @@ impl Default for Metrics {
             responses: OnceLock::new(),
             received_bytes: Counter::default(),
             sent_bytes: Counter::default(),
+            prompts: Counter::default(),
             streams_topic_failures: Counter::default(),
             fetch_sessions: Mutex::default(),
             share_sessions: Mutex::default(),
@@ -218,6 +222,7 @@ impl Metrics {
                 &SHARE_SESSIONS,
                 Value::Gauge(self.share_sessions.lock().sessions as f64),
             ),
+            Family::single(&PROMPTS, self.prompts.value()),
             Family::single(&STREAMS_TOPIC_FAILURES, self.streams_topic_failures.value()),
             Family::single(&LOGINS_REFUSED, self.refused_logins.value()),
             refusals,

@@ -2,7 +2,8 @@
 //!
 //! A producer sends several batches without waiting. If the first is refused because the partition is unknown, and the
 //! metadata arrives before the second, the leader would accept the second: a new producer may start at any sequence. The
-//! leader never saw the first batch, so the connection remembers it.
+//! leader never saw the first batch, so the connection remembers it. A batch that was refused as a prompt
+//! ([`crate::prompts`]) is remembered for the same reason.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,7 +38,7 @@ impl RefusedBatches {
         self.refusals.is_empty()
     }
 
-    /// Remembers a batch that was refused because its topic or partition is unknown.
+    /// Remembers a batch that was refused before it reached its leader.
     pub fn note(&mut self, topic: TopicKey<'_>, partition: i32, header: &BatchHeader, now: Moment) {
         let is_invalid = matches!(topic, TopicKey::Name(name) if validate_topic_name(name).is_err());
         if is_invalid || !header.has_producer_id() || header.base_sequence.0 < 0 {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use klamm_broker::access::AccessSettings;
+use klamm_broker::api::PromptedClients;
 use klamm_security::sasl::Mechanism;
 use klamm_security::sasl::provider::Location;
 use klamm_security::sasl::scram::HashFunction;
@@ -107,6 +108,8 @@ pub struct Settings {
     pub share_sessions_max: usize,
     /// Partitions in one response to DescribeTopicPartitions.
     pub describe_partitions_max: usize,
+    /// The clients that are prompted to refresh their metadata after a broker has gone silent.
+    pub prompted_clients: PromptedClients,
     /// How long a stop waits for requests in progress.
     pub stop_wait_max: Duration,
 }
@@ -175,6 +178,7 @@ impl Default for Settings {
             share_sessions_max: 2000,
             fetch_sessions_memory_bytes_max: 64 << 20,
             describe_partitions_max: 2000,
+            prompted_clients: PromptedClients::default(),
             stop_wait_max: Duration::from_secs(2),
         }
     }

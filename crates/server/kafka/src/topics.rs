@@ -5,10 +5,12 @@ use std::sync::Arc;
 use klamm_broker::api::topic_partition;
 use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
+use klamm_metadata::config::HISTORY_TOPIC;
 use klamm_metadata::image::Topic;
 use klamm_types::{ErrorCode, PartitionId, TopicId, TopicPartition, Uuid};
 
 use crate::access::{Access, Resource};
+use crate::context::Client;
 
 /// The value that stands for operations that the client did not ask for.
 pub(crate) const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
@@ -49,6 +51,12 @@ impl<'a> TopicKey<'a> {
             }
         }
     }
+}
+
+/// Whether a list of all topics names this one. Programs written for Kafka do not expect the history topic, which they
+/// can still read by its name.
+pub(crate) fn is_listed(client: &Client, access: &Access<'_>, topic: &str) -> bool {
+    (topic != HISTORY_TOPIC || client.peer_state.is_klamm()) && access.is_visible(Resource::Topic(topic))
 }
 
 /// Finds one partition of a known topic.

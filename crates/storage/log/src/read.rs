@@ -195,10 +195,7 @@ impl ColdRead {
     fn read_from(&self, position: u64, base: Offset, wait: Wait) -> Result<BatchBytes, ReadFault> {
         let extent = self.segment.extent(position, wait)?;
         let size = self.max_bytes.clamp(HEADER_SIZE, self.segment.batch_bytes_max);
-        let mut bytes = extent.read(position, size, wait)?;
-        if bytes.len() < HEADER_SIZE && wait == Wait::Never {
-            return Err(ScanError::WouldBlock.into());
-        }
+        let mut bytes = extent.read_whole(position, size, wait)?;
         let first = extent.admit(
             Expected {
                 position,
@@ -207,10 +204,7 @@ impl ColdRead {
             &bytes,
         )?;
         if first.size() > bytes.len() {
-            bytes = extent.read(position, first.size(), wait)?;
-            if bytes.len() < first.size() && wait == Wait::Never {
-                return Err(ScanError::WouldBlock.into());
-            }
+            bytes = extent.read_whole(position, first.size(), wait)?;
         }
         self.restore_epochs(&mut bytes);
         self.whole_batches(&bytes.into(), position)

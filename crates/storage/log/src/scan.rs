@@ -61,6 +61,17 @@ impl Extent {
         Ok(bytes)
     }
 
+    /// Like [`Extent::read`], but refuses a part of the bytes if waiting would bring the rest: deferred batches, or pages
+    /// that are not cached. A reader must not be able to tell where the bytes were.
+    pub fn read_whole(&self, position: u64, size: usize, wait: Wait) -> Result<Vec<u8>, ScanError> {
+        let bytes = self.read(position, size, wait)?;
+        let is_short = bytes.len() < size && position + (bytes.len() as u64) < self.end;
+        if is_short && wait == Wait::Never {
+            return Err(ScanError::WouldBlock);
+        }
+        Ok(bytes)
+    }
+
     /// Parses a header and checks it: the length against the file and the largest batch allowed, the offset against the
     /// expected one.
     pub fn admit(&self, place: Expected, bytes: &[u8]) -> Result<BatchHeader, ScanError> {

@@ -102,7 +102,7 @@ const NEED_DISKS: [Bug; 2] = [Bug::SwitchToUnsyncedCopy, Bug::ResumeUnansweredSw
 /// The first seeds that catch the rare bugs, from the table that this test prints. The search begins there and wraps
 /// around, so an outdated entry only costs time.
 const LATE_SEEDS: [(Bug, u64); 12] = [
-    (Bug::LeadOnAfterFailedAppend, 172),
+    (Bug::LeadOnAfterFailedAppend, 246),
     (Bug::TrustEmptyDirectory, 38),
     (Bug::TrustLostPageCache, 261),
     (Bug::TrustPageCache, 53),
@@ -110,9 +110,9 @@ const LATE_SEEDS: [(Bug, u64); 12] = [
     (Bug::PromoteAtZeroLag, 93),
     (Bug::LeadAgainstTier, 40),
     (Bug::FinishBelowMinimum, 27),
-    (Bug::KeepRemovedEligible, 21),
-    (Bug::TrustDeposedShareLeader, 152),
-    (Bug::DeliverWithoutLease, 101),
+    (Bug::KeepRemovedEligible, 22),
+    (Bug::TrustDeposedShareLeader, 176),
+    (Bug::DeliverWithoutLease, 129),
     (Bug::TrustSourceLog, 52),
 ];
 /// Only the lives of several clusters expose these bugs.

@@ -87,7 +87,7 @@ fn a_careless_operator_destroys_no_records() {
         mirroring: Some(Switch::Off),
         ..plain()
     };
-    let outcomes = outcomes((0..7).chain([8, 13]), options);
+    let outcomes = outcomes((0..7).chain([8, 13, 18]), options);
     for outcome in &outcomes {
         let seed = outcome.plan.seed;
         assert_eq!(
@@ -134,7 +134,7 @@ fn tiers_and_disks_survive_unclean_elections_and_quorum_recoveries() {
         mirroring: Some(Switch::Off),
         ..Options::default()
     };
-    let outcomes = outcomes([0, 1, 2, 4, 5, 14].into_iter(), options);
+    let outcomes = outcomes([0, 1, 2, 4, 5, 14, 20].into_iter(), options);
     for outcome in &outcomes {
         let seed = outcome.plan.seed;
         assert_eq!(

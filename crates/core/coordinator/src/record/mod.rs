@@ -5,6 +5,7 @@
 
 mod from_bytes;
 mod of_group;
+mod private;
 #[cfg(test)]
 mod record_test;
 mod to_bytes;
@@ -15,6 +16,7 @@ use klamm_types::TopicId;
 pub(crate) use from_bytes::decoded;
 pub use from_bytes::{Unreadable, from_batch_record};
 pub use of_group::RecordsOf;
+pub use private::{is_private_key, placeholder_key};
 pub(crate) use to_bytes::encoded;
 
 use crate::call::{Client, PartitionsByTopic};

@@ -5,6 +5,7 @@ use super::tuning_table::TUNING_SETTINGS;
 
 pub const CLEANER_RATE: &str = "log.cleaner.io.max.bytes.per.second";
 pub(super) const COMPACTION_RATE: &str = "compaction.bytes.per.second.max";
+pub(crate) const CONSUMER_ASSIGNMENT_INTERVAL: &str = "group.consumer.assignment.interval.ms";
 pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 pub const DIRECTORY_MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 pub const FOLLOWER_THROTTLED_RATE: &str = "follower.replication.throttled.rate";
@@ -80,6 +81,7 @@ pub const BROKER_SETTINGS: &[BrokerSetting] = &[
         THROTTLE,
         "The maximum bytes per second that the broker receives for throttled replicas outside the ISR.",
     ),
+    overriding(CONSUMER_ASSIGNMENT_INTERVAL, Kind::Int, Bounds::Range(0, 15_000)),
     overriding("group.consumer.max.size", Kind::Int, POSITIVE_INT),
     overriding("group.max.session.timeout.ms", Kind::Int, POSITIVE_INT),
     overriding("group.max.size", Kind::Int, POSITIVE_INT),

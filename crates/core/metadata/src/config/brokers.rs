@@ -8,8 +8,8 @@ use std::time::Duration;
 use klamm_types::{NodeId, PartitionId};
 
 use super::broker_table::{
-    CLEANER_RATE, COMPACTION_RATE, FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE, TIER_COPY_RATE, TIER_FETCH_RATE,
-    TIER_SEARCH_TIMEOUT,
+    CLEANER_RATE, COMPACTION_RATE, CONSUMER_ASSIGNMENT_INTERVAL, FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE,
+    TIER_COPY_RATE, TIER_FETCH_RATE, TIER_SEARCH_TIMEOUT,
 };
 use crate::image::{Image, Resource};
 
@@ -24,6 +24,7 @@ pub struct BrokerOverrides {
     pub connections_per_address_max: Option<usize>,
     pub connections_idle_max: Option<Duration>,
     pub group_members_max: Option<usize>,
+    pub group_consumer_assignment_interval: Option<Duration>,
     pub group_consumer_members_max: Option<usize>,
     pub group_session_timeout_min: Option<Duration>,
     pub group_session_timeout_max: Option<Duration>,
@@ -107,6 +108,7 @@ impl Image {
             connections_per_address_max: self.broker_value(broker, "max.connections.per.ip"),
             connections_idle_max: duration("connections.max.idle.ms", millisecond),
             group_members_max: self.broker_value(broker, "group.max.size"),
+            group_consumer_assignment_interval: duration(CONSUMER_ASSIGNMENT_INTERVAL, millisecond),
             group_consumer_members_max: self.broker_value(broker, "group.consumer.max.size"),
             group_session_timeout_min: duration("group.min.session.timeout.ms", millisecond),
             group_session_timeout_max: duration("group.max.session.timeout.ms", millisecond),

@@ -1,5 +1,7 @@
 //! Settings as DescribeConfigs returns them: the effective value, its source, and its synonyms.
 
+use klamm_types::NodeId;
+
 use super::group_table::GROUP_SETTINGS;
 use super::table::{self, Kind, TOPIC_SETTINGS};
 use crate::image::{Image, Resource};
@@ -94,9 +96,14 @@ impl Image {
         entries
     }
 
-    /// All effective settings of a group, whether or not it exists. `of_node` returns the value of a node's setting and
-    /// whether that is the default.
-    pub fn describe_group(&self, group: &str, of_node: impl Fn(&str) -> Option<(String, bool)>) -> Vec<ConfigEntry> {
+    /// All effective settings of a group, whether or not it exists, as `broker` applies them. `of_node` returns the
+    /// value of a node's setting and whether that is the default.
+    pub fn describe_group(
+        &self,
+        group: &str,
+        broker: NodeId,
+        of_node: impl Fn(&str) -> Option<(String, bool)>,
+    ) -> Vec<ConfigEntry> {
         let resource = Resource::Group(group.into());
         let entries = GROUP_SETTINGS.iter().map(|setting| {
             let mut synonyms = Vec::new();
@@ -106,11 +113,15 @@ impl Image {
             if let Some(name) = setting.fallback {
                 if table::cluster_setting(name).is_some() {
                     synonyms.extend(self.cluster_synonyms(name));
-                } else if let Some((value, false)) = of_node(name) {
-                    synonyms.push(synonym(name, &value, ConfigSource::Node));
+                } else {
+                    synonyms.extend(self.broker_synonyms(broker, name));
+                    if let Some((value, false)) = of_node(name) {
+                        synonyms.push(synonym(name, &value, ConfigSource::Node));
+                    }
                 }
-                synonyms.push(synonym(name, setting.default, ConfigSource::Default));
             }
+            let default_name = setting.fallback.unwrap_or(setting.name);
+            synonyms.push(synonym(default_name, setting.default, ConfigSource::Default));
             entry((setting.name, setting.kind, setting.doc), setting.default, synonyms)
         });
         entries.collect()
@@ -121,6 +132,18 @@ impl Image {
         let mut entries = self.describe_cluster();
         entries.retain(|entry| entry.source == ConfigSource::ClusterDefault);
         entries
+    }
+
+    /// The values that a broker setting was given at run time, in order of precedence.
+    fn broker_synonyms(&self, broker: NodeId, name: &'static str) -> Vec<ConfigSynonym> {
+        let sources = [
+            (Resource::Broker(broker), ConfigSource::Broker),
+            (Resource::ClusterDefaults, ConfigSource::ClusterDefault),
+        ];
+        sources
+            .iter()
+            .filter_map(|(resource, source)| Some(synonym(name, self.config(resource, name)?, *source)))
+            .collect()
     }
 
     /// The values that a cluster-wide setting was given, in order of precedence.

@@ -22,6 +22,7 @@ mod tiers;
 mod tuning_table;
 
 pub use backoff::ReleaseBackoff;
+pub(crate) use broker_table::CONSUMER_ASSIGNMENT_INTERVAL;
 pub use broker_table::{BROKER_SETTINGS, BrokerSetting, CORDONED_LOG_DIRS, broker_setting, broker_settings};
 pub use broker_table::{CLEANER_RATE, DIRECTORY_MOVE_RATE, FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE, LOG_LEVEL};
 pub use brokers::{BrokerOverrides, ReplicaSet, ReplicationRates, ThrottledReplicas, compaction_rate};

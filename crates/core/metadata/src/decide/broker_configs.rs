@@ -6,10 +6,10 @@ use klamm_types::{ErrorCode, NodeId};
 
 use super::overlay::{Overlay, Refusal};
 use crate::config::{
-    CLEANER_RATE, CORDONED_LOG_DIRS, SettingError, broker_setting, broker_settings, check_broker_setting,
-    check_cluster_default, cluster_names, cluster_setting, suggest,
+    CLEANER_RATE, CONSUMER_ASSIGNMENT_INTERVAL, CORDONED_LOG_DIRS, SettingError, broker_setting, broker_settings,
+    check_broker_setting, check_cluster_default, cluster_names, cluster_setting, suggest,
 };
-use crate::feature::SAFEGUARDS_LEVEL;
+use crate::feature::{LOG_REPORTS_LEVEL, SAFEGUARDS_LEVEL};
 use crate::image::{Image, Resource, config_message, is_same_path};
 
 /// The name under which a setting is stored. Broker settings have several spellings.
@@ -34,10 +34,13 @@ pub(super) fn check(image: &Image, resource: &Resource, name: &str, value: &str)
     if let Some(text) = image.lacks_operations("broker settings") {
         return invalid(text);
     }
-    // Older brokers would ignore the limit.
-    if setting.name == CLEANER_RATE
-        && let Some(text) = image.lacks_level(SAFEGUARDS_LEVEL, &format!("values for {CLEANER_RATE}"))
-    {
+    // Older brokers would ignore these settings.
+    let level = match setting.name {
+        CLEANER_RATE => Some(SAFEGUARDS_LEVEL),
+        CONSUMER_ASSIGNMENT_INTERVAL => Some(LOG_REPORTS_LEVEL),
+        _ => None,
+    };
+    if let Some(text) = level.and_then(|level| image.lacks_level(level, &format!("values for {}", setting.name))) {
         return invalid(text);
     }
     match resource {

@@ -80,7 +80,30 @@ pub(super) fn place(
             wanted.replication_factor,
         ));
     }
+    even_out(&mut candidates, &mut placed);
     Ok(placed)
+}
+
+/// Leaders are chosen by their own counts, so the last ones can give a broker more of the topic's replicas than its
+/// neighbours have. Such a broker passes follower replicas on, within its rack.
+fn even_out(candidates: &mut [Candidate], placed: &mut [Vec<NodeId>]) {
+    for replicas in placed.iter_mut().rev() {
+        for position in 1..replicas.len() {
+            let Some(from) = candidates.iter().position(|one| one.broker == replicas[position]) else {
+                continue;
+            };
+            let (rack, count) = (&candidates[from].rack, candidates[from].load.topic_replicas);
+            let takers = candidates.iter().enumerate().filter(|(_, other)| {
+                let can_take = other.may_lead && !other.disk_full && !replicas.contains(&other.broker);
+                other.load.topic_replicas + 1 < count && other.rack == *rack && can_take
+            });
+            if let Some((to, _)) = takers.min_by_key(|(_, other)| other.load.topic_replicas) {
+                candidates[from].load.topic_replicas -= 1;
+                candidates[to].load.topic_replicas += 1;
+                replicas[position] = candidates[to].broker;
+            }
+        }
+    }
 }
 
 /// Whether a new replica on this broker can start copying now.

@@ -231,6 +231,9 @@ fn standbys(image: &Image) -> (u32, u32) {
 fn overridden(node: &Settings, set: &BrokerOverrides) -> Settings {
     Settings {
         members_max: set.group_members_max.unwrap_or(node.members_max),
+        consumer_assignment_interval: set
+            .group_consumer_assignment_interval
+            .unwrap_or(node.consumer_assignment_interval),
         consumer_members_max: set.group_consumer_members_max.unwrap_or(node.consumer_members_max),
         session_timeout_min: set.group_session_timeout_min.unwrap_or(node.session_timeout_min),
         session_timeout_max: set.group_session_timeout_max.unwrap_or(node.session_timeout_max),

@@ -11,9 +11,9 @@ use super::features;
 use crate::advertised;
 use crate::context::Client;
 use crate::net::request::{Answer, Request, Served};
+use crate::prompts::Software;
 
 const SOFTWARE_FROM: i16 = 3;
-const OWN_CLIENT: &str = "klamm";
 
 pub(crate) fn answer(client: &Client, request: &Request, served: Served) -> Answer {
     if served == Served::UnknownApiVersions {
@@ -35,10 +35,14 @@ pub(crate) fn answer(client: &Client, request: &Request, served: Served) -> Answ
             ..Default::default()
         });
     }
+    if request.version >= SOFTWARE_FROM {
+        let software = Software::named(asked.client_software_name);
+        client.peer_state.note_software(software);
+    }
     let image = client.image();
     let mut response = response(&image, request.version);
     // Other clients have no use for Klamm's own APIs, and might reject a key that Kafka does not have.
-    if asked.client_software_name != OWN_CLIENT {
+    if Software::named(asked.client_software_name) != Software::Klamm {
         response.api_keys.retain(|api| api.api_key < ApiKey::ManagePlan.code());
     }
     request.answer(&response)

@@ -32,9 +32,10 @@ impl BrokerEntry {
     }
 }
 
-/// All settings of this broker, except those that are the same in the whole cluster. An unset throttle has no value,
-/// because Cruise Control waits for that after it deletes one.
-pub(super) fn of_broker(image: &Image, id: NodeId, node: &[NodeSetting]) -> Vec<BrokerEntry> {
+/// All settings of this broker, except those that are the same in the whole cluster. Kafka omits a setting that
+/// has neither a value nor a default, such as an unset throttle, and its tools fail to parse a null. Klamm's commands
+/// and console offer such settings, so they get them `with_unset`.
+pub(super) fn of_broker(image: &Image, id: NodeId, node: &[NodeSetting], with_unset: bool) -> Vec<BrokerEntry> {
     let sources = [
         (Resource::Broker(id), ConfigSource::Broker),
         (Resource::ClusterDefaults, ConfigSource::ClusterDefault),
@@ -68,7 +69,9 @@ pub(super) fn of_broker(image: &Image, id: NodeId, node: &[NodeSetting]) -> Vec<
             .default
             .map(|value| (Some(value.to_owned()), ConfigSource::Default));
         entry.values.extend(default);
-        entries.push(entry);
+        if with_unset || !entry.values.is_empty() {
+            entries.push(entry);
+        }
     }
     entries
 }

@@ -225,6 +225,10 @@ impl<'a> Hints<'a> {
         Some(leader)
     }
 
+    pub fn own_node(&self) -> NodeId {
+        self.client.local_node().node_id()
+    }
+
     pub fn nodes(&self) -> impl Iterator<Item = &Endpoint<'a>> {
         self.nodes.values()
     }

@@ -73,7 +73,7 @@ pub(crate) fn describe(client: &Client, request: &Request) -> Answer {
         if groups > GROUPS_MAX {
             return Err(invalid(format!("a request may describe at most {GROUPS_MAX} groups")));
         }
-        Ok(group(&node, &image, resource.resource_name))
+        Ok(group(client, &node, &image, resource.resource_name))
     };
     let described: Vec<Result<Settings, Refusal>> = asked.resources.iter().map(describe_one).collect();
     let results = asked.resources.iter().zip(&described).map(|(resource, described)| {
@@ -160,6 +160,7 @@ fn settings_of(client: &Client, image: &Image, resource: &DescribeConfigsResourc
                 image,
                 client.local_node().node_id(),
                 &client.local_node().node_settings(),
+                client.peer_state.is_klamm(),
             ),
         }),
         (BROKER_LOGGER, _) => Ok(Settings {
@@ -193,13 +194,13 @@ fn loggers(client: &Client, image: &Image) -> Vec<BrokerEntry> {
         .collect()
 }
 
-fn group(node: &[NodeSetting], image: &Image, name: &str) -> Settings {
+fn group(client: &Client, node: &[NodeSetting], image: &Image, name: &str) -> Settings {
     let of_node = |name: &str| {
         let setting = node.iter().find(|setting| setting.name == name)?;
         Some((setting.value.clone()?, setting.value == setting.default))
     };
     Settings {
-        shared: image.describe_group(name, of_node),
+        shared: image.describe_group(name, client.local_node().node_id(), of_node),
         ..Settings::default()
     }
 }

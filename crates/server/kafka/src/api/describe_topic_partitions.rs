@@ -52,7 +52,7 @@ pub(crate) fn answer(client: &Client, request: &Request) -> Answer {
             .range::<str, _>((Bound::Included(from), Bound::Unbounded))
             .filter(|(_, id)| image.live_topic(**id).is_some())
             .map(|(name, _)| &**name)
-            .filter(|name| access.is_visible(Resource::Topic(name)));
+            .filter(|name| crate::topics::is_listed(client, &access, name));
         pager.walk(names, from, first);
     } else {
         let names = asked.topics.iter().map(|topic| topic.name);

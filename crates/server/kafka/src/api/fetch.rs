@@ -12,6 +12,7 @@ use std::time::Duration;
 use klamm_broker::api::{self, FetchedData, FollowerReads, Isolation};
 use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
+use klamm_metadata::config::OFFSETS_TOPIC;
 use klamm_metadata::image::Topic;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, TopicPartition, Uuid};
 use klamm_wire::fetch_request::{FetchPartition, FetchRequest};
@@ -40,6 +41,8 @@ const BYTES_PER_PARTITION: usize = 512;
 const SMALL_FETCH: usize = 128;
 /// While that memory is scarce, its holders wait at most this long for records, so that other requests get their turn.
 const SCARCE_WAIT_MAX: Duration = Duration::from_millis(500);
+/// A prompt hardly waits for the records of the other partitions. A fetch without any wait would wait for downloads.
+const PROMPT_WAIT_MAX: Duration = Duration::from_millis(1);
 
 /// The fields of the request that apply to all its partitions.
 struct Limits {
@@ -76,14 +79,23 @@ pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
             limits.max_wait = limits.max_wait.min(SCARCE_WAIT_MAX);
         }
     }
-    let (mut parts, wanted) = resolve(client, request.version, &fetch, &asked);
-    let any_refused = parts.iter().any(|part| part.partition.is_none());
-    let fetched = client
-        .records()
-        .fetch(api::FetchRequest {
-            partitions: wanted,
-            // With an error to report, the response is not delayed.
-            max_wait: if any_refused { Duration::ZERO } else { limits.max_wait },
+    let mut parts = read(client, request, &fetch, &asked, &limits).await;
+    refuse_withdrawn(client, &asked, &mut parts);
+    write(client, request, context, limits.isolation, &asked, parts)
+}
+
+/// Returns the results in the order of `asked`.
+async fn read(
+    client: &Client,
+    request: &Request,
+    fetch: &FetchRequest<'_>,
+    asked: &[Asked],
+    limits: &Limits,
+) -> Vec<Part> {
+    let ask_broker = |partitions, max_wait| {
+        client.records().fetch(api::FetchRequest {
+            partitions,
+            max_wait,
             min_bytes: limits.min_bytes,
             max_bytes: limits.max_bytes,
             isolation: limits.isolation,
@@ -91,7 +103,27 @@ pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
             nearby: brokers::in_rack(client, fetch.rack_id),
             memory: client.response_memory.clone(),
         })
-        .await;
+    };
+    let (mut parts, wanted) = resolve(client, request.version, fetch, asked);
+    // With an error to report, the response is not delayed.
+    let any_refused = parts.iter().any(|part| part.partition.is_none());
+    let max_wait = if any_refused { Duration::ZERO } else { limits.max_wait };
+    let partitions = parts.iter().filter_map(Part::partition);
+    let unprompted = client.unless_prompted(request, partitions, max_wait, || ask_broker(wanted, max_wait));
+    let fetched = match unprompted.await {
+        Some(fetched) => fetched,
+        None => {
+            let mut wanted;
+            (parts, wanted) = resolve(client, request.version, fetch, asked);
+            if let Some(first) = parts.iter_mut().find(|part| part.partition.is_some()) {
+                // Without a partition the refusal gets no leader hint, which would replace the refresh.
+                first.partition = None;
+                first.result = Err(ErrorCode::NotLeaderOrFollower.into());
+                wanted.remove(0);
+            }
+            ask_broker(wanted, max_wait.min(PROMPT_WAIT_MAX)).await
+        }
+    };
     let mut fetched = fetched.into_iter();
     for part in parts.iter_mut().filter(|part| part.partition.is_some()) {
         // The broker returns a result for every partition, in order. If one is missing, that is a bug, but a retry
@@ -100,8 +132,7 @@ pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
             .next()
             .map_or(Err(ErrorCode::NotLeaderOrFollower.into()), |answered| answered.result);
     }
-    refuse_withdrawn(client, &asked, &mut parts);
-    write(client, request, context, limits.isolation, &asked, parts)
+    parts
 }
 
 /// A consumer with a rack stays with a follower until it gets an error, so a stale follower must refuse it.
@@ -259,6 +290,7 @@ fn resolve(
             wanted.extend(partition.ok().map(|partition| wanted_of(partition, asked)));
             parts.push(Part {
                 partition: partition.ok(),
+                has_private_records: found.is_ok_and(|topic| &*topic.name == OFFSETS_TOPIC),
                 result: partition.map(|_| FetchedData::default()).map_err(Into::into),
             });
         }

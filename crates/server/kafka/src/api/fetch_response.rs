@@ -1,4 +1,4 @@
-//! Writes the response to a Fetch (1): the records exactly as they are in the log, error codes that the client's version
+//! Writes the response to a Fetch (1): the records as they are in the log, error codes that the client's version
 //! knows, and only what its session has not been told yet.
 
 use bytes::{Bytes, BytesMut};
@@ -15,6 +15,7 @@ use crate::fetch_sessions::{Asked, Context, Found, Told, TopicRef};
 use crate::net::request::{Answer, Request};
 
 use super::brokers::Hints;
+use super::offsets_topic::without_private_records;
 
 const LEADER_HINTS_FROM: i16 = 16;
 const STORAGE_ERROR_FROM: i16 = 6;
@@ -25,7 +26,14 @@ const OLD_CODES_UNTIL: i16 = 4;
 pub(super) struct Part {
     /// `None` if there is no such partition, or the request is refused for it.
     pub partition: Option<TopicPartition>,
+    pub has_private_records: bool,
     pub result: Result<FetchedData, PartitionError>,
+}
+
+impl Part {
+    pub fn partition(&self) -> Option<TopicPartition> {
+        self.partition
+    }
 }
 
 /// The answer about all partitions, in the order of `asked`.
@@ -40,7 +48,12 @@ pub(super) fn write(
     let image = client.image();
     let mut hints = Hints::new(client, &image);
     let data = asked.iter().zip(parts).map(|(asked, part)| match part.result {
-        Ok(fetched) => fetched_data(asked.partition, fetched, isolation),
+        Ok(mut fetched) => {
+            if part.has_private_records && !client.peer_state.is_klamm() {
+                fetched.records = without_private_records(fetched.records);
+            }
+            fetched_data(asked.partition, fetched, isolation)
+        }
         Err(error) => {
             let hints = (request.version >= LEADER_HINTS_FROM).then_some(&mut hints);
             failed(asked.partition, part.partition, &error, request.version, hints)

@@ -28,7 +28,7 @@ use crate::context::Client;
 use crate::log_limit::LogLimit;
 use crate::net::request::{Answer, Request};
 use crate::quotas::Mutations;
-use crate::topics::TopicKey;
+use crate::topics::{self, TopicKey};
 
 use super::brokers::{self, LeaderState, ids};
 
@@ -51,6 +51,7 @@ pub(crate) fn metadata(client: &Client, request: &Request) -> Answer {
         return request.answer(&refused(&asked, version, code));
     }
     let (image, access) = (client.image(), client.access());
+    client.peer_state.note_metadata(image.applied_index());
     let view = View {
         client,
         access: &access,
@@ -129,7 +130,7 @@ impl<'a> View<'a> {
     fn all_topics(&self) -> Vec<MetadataResponseTopic<'a>> {
         let ids = self.image.topic_ids().values();
         ids.filter_map(|&id| self.image.live_topic(id))
-            .filter(|topic| self.access.is_visible(Resource::Topic(&topic.name)))
+            .filter(|topic| topics::is_listed(self.client, self.access, &topic.name))
             .map(|topic| self.topic(topic))
             .collect()
     }

@@ -1,4 +1,4 @@
-//! Produce (0) appends one batch to each partition. InitProducerId (22) gives an idempotent producer its id.
+//! Produce (0) appends one batch to each partition.
 //!
 //! Produce has two steps, so that a connection can have several requests waiting. `start` passes the batches to the
 //! broker in order; the future that it returns waits for the acknowledgements and writes the response. The broker
@@ -12,15 +12,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use klamm_broker::api::{self, Acks, Generation, PartitionError, ProduceError, Produced, Transaction};
 use klamm_broker::backend::ProduceTicket;
-use klamm_coordinator::Producer;
 use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
 use klamm_metadata::config::is_internal_topic;
 use klamm_metadata::image::Topic;
 use klamm_record::{Attributes, BatchError, BatchHeader, Compression};
 use klamm_types::{ErrorCode, LeaderEpoch, TopicPartition, Uuid};
-use klamm_wire::init_producer_id_request::InitProducerIdRequest;
-use klamm_wire::init_producer_id_response::InitProducerIdResponse;
 use klamm_wire::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use klamm_wire::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
@@ -30,11 +27,11 @@ use klamm_wire::produce_response::{
 use crate::access::{Access, Resource};
 use crate::context::Client;
 use crate::net::request::{Answer, Reply, Request, RequestError, Started};
+use crate::prompts::{Prompt, Role};
 use crate::topics::{self, TopicKey};
 
 use super::brokers::Hints;
 use super::limits::check_partitions;
-use super::transactions;
 
 /// From this version on, topics are named by id.
 const BY_ID_FROM: i16 = 13;
@@ -111,6 +108,9 @@ pub(crate) async fn start(client: Arc<Client>, mut request: Request) -> Result<S
             });
         }
     }
+    if client.may_need_prompt() {
+        prompt_if_due(&client, &request, &mut topics, &mut batches)?;
+    }
     // The batches may have to wait for room, and most of them are copies.
     drop((last, produce));
     drop(body);
@@ -120,6 +120,41 @@ pub(crate) async fn start(client: Arc<Client>, mut request: Request) -> Result<S
     Ok(Started::InFlight(Box::pin(finish(
         client, request, acks, topics, ticket,
     ))))
+}
+
+/// Refuses all batches if their producer must refresh its metadata.
+fn prompt_if_due(
+    client: &Client,
+    request: &Request,
+    topics: &mut [TopicPart],
+    batches: &mut Vec<api::ProduceRequest>,
+) -> Result<(), RequestError> {
+    let idempotent = batches.iter().map(|batch| {
+        let header = BatchHeader::parse(&batch.records).ok()?;
+        (header.has_producer_id() && header.base_sequence.0 >= 0 && batch.acks == Acks::All).then_some(header)
+    });
+    let Some(headers) = idempotent.collect::<Option<Vec<BatchHeader>>>() else {
+        return Ok(());
+    };
+    let partitions = batches.iter().map(|batch| batch.partition);
+    match client.take_prompt(request, Role::IdempotentProducer, partitions) {
+        None => return Ok(()),
+        Some(Prompt::Disconnect) => return Err(RequestError::Prompted),
+        Some(Prompt::Refuse) => {}
+    }
+    let (mut refused, now) = (client.refused_batches.lock(), client.shared.now());
+    for (batch, header) in batches.drain(..).zip(headers) {
+        let TopicPartition { topic, partition } = batch.partition;
+        refused.note(TopicKey::Id(topic.0), partition.0, &header, now);
+    }
+    for part in topics.iter_mut().flat_map(|topic| &mut topic.parts) {
+        if part.refusal.is_none() {
+            // Without a partition the refusal gets no leader hint, which would replace the refresh.
+            part.partition = None;
+            part.refusal = Some(refusal(ErrorCode::NotLeaderOrFollower));
+        }
+    }
+    Ok(())
 }
 
 /// The fields of the request that apply to all its partitions.
@@ -453,45 +488,5 @@ fn failed<'e>(part: &Part, failure: &'e ProduceError, hints: Option<&mut Hints<'
             leader_epoch: leader.epoch,
         }),
         ..Default::default()
-    }
-}
-
-/// Returns an id and an epoch for an idempotent or transactional producer.
-pub(crate) async fn init_producer_id(client: &Client, request: &Request) -> Answer {
-    let body = request.body();
-    let asked: InitProducerIdRequest<'_> = request.decode(&body)?;
-    let result = match (no_producer_id(&asked), asked.transactional_id) {
-        (Some(code), _) => Err(code),
-        (None, Some(id)) => transactions::init(client, request.version, id, &asked).await,
-        // A producer that sends its previous id gets a new one, because it can no longer use the old one.
-        (None, None) => new_producer(client).await,
-    };
-    request.answer(&match result {
-        Ok(producer) => InitProducerIdResponse {
-            producer_id: producer.id.0,
-            producer_epoch: producer.epoch.0,
-            ..Default::default()
-        },
-        Err(code) => InitProducerIdResponse {
-            error_code: code.code(),
-            producer_id: -1,
-            producer_epoch: -1,
-            ..Default::default()
-        },
-    })
-}
-
-async fn new_producer(client: &Client) -> Result<Producer, ErrorCode> {
-    client.access().check_idempotent_producer()?;
-    let id = client.producers().allocate_producer_id().await?;
-    Ok(transactions::producer(id.0, 0))
-}
-
-/// Without a transactional id, the transaction timeout means nothing, and clients send arbitrary values.
-fn no_producer_id(asked: &InitProducerIdRequest<'_>) -> Option<ErrorCode> {
-    match asked.transactional_id {
-        Some("") => Some(ErrorCode::InvalidRequest),
-        _ if (asked.producer_id == -1) != (asked.producer_epoch == -1) => Some(ErrorCode::InvalidRequest),
-        _ => None,
     }
 }

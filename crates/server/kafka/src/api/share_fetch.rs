@@ -17,6 +17,7 @@ use klamm_wire::{ShareAcknowledgeRequest, ShareFetchRequest};
 use crate::access::Access;
 use crate::context::Client;
 use crate::net::request::{Answer, Request};
+use crate::prompts::Role;
 use crate::share_sessions::{self, CLOSING_EPOCH, Key, OPENING_EPOCH, Outcome, Update};
 use crate::topics::{self, TopicKey};
 
@@ -60,7 +61,7 @@ pub(crate) async fn fetch(client: &Client, request: &Request) -> Answer {
             .map(|topic| ("", topic.partitions.len())),
     )?;
     let group = asked.group_id.unwrap_or_default();
-    fetch_response(client, request, group, perform_fetch(client, asked).await)
+    fetch_response(client, request, group, perform_fetch(client, request, asked).await)
 }
 
 pub(crate) async fn acknowledge(client: &Client, request: &Request) -> Answer {
@@ -70,7 +71,11 @@ pub(crate) async fn acknowledge(client: &Client, request: &Request) -> Answer {
     acknowledge_response(client, request, group, perform_acknowledge(client, asked).await)
 }
 
-async fn perform_fetch(client: &Client, asked: ShareFetchRequest<'_>) -> Result<Vec<ShareResult>, Failure> {
+async fn perform_fetch(
+    client: &Client,
+    request: &Request,
+    asked: ShareFetchRequest<'_>,
+) -> Result<Vec<ShareResult>, Failure> {
     let header = Header {
         key: identify(client, asked.group_id, asked.member_id)?,
         epoch: asked.share_session_epoch,
@@ -118,7 +123,9 @@ async fn perform_fetch(client: &Client, asked: ShareFetchRequest<'_>) -> Result<
     });
     let mut parts: Vec<SharePart> = parts.collect();
     parts.extend(without_fetch(listed));
-    let limits = wait_for_memory(client, &parts, limits).await;
+    let prompted = take_prompt(client, request, &mut parts);
+    let max_wait = prompted.map_or(limits.max_wait, |_| Duration::ZERO);
+    let limits = wait_for_memory(client, &parts, ShareLimits { max_wait, ..limits }).await;
     let mut results = perform_within_quota(client, &header, parts, limits).await;
     refuse_withdrawn(client, &header.key, &mut results);
     let outcomes: Vec<_> = results
@@ -128,8 +135,20 @@ async fn perform_fetch(client: &Client, asked: ShareFetchRequest<'_>) -> Result<
     client
         .shared
         .with_share_sessions(|sessions| sessions.fetched(&header.key, &outcomes))?;
+    if let Some(result) = results.iter_mut().find(|result| Some(result.partition) == prompted) {
+        result.fetched = Err(ErrorCode::NotLeaderOrFollower.into());
+    }
     results.retain(|result| outcome(result) != Outcome::Empty || always_told.contains(&result.partition));
     Ok(results)
+}
+
+/// Returns the partition whose fetch is refused, if the consumer must refresh its metadata. That partition acquires no
+/// records, but its acknowledgements apply, and its locks and its place in the session stay.
+fn take_prompt(client: &Client, request: &Request, parts: &mut [SharePart]) -> Option<TopicPartition> {
+    let refused = parts.iter().position(|part| part.fetch == ShareFetch::Again)?;
+    client.take_prompt(request, Role::Consumer, parts.iter().map(|part| part.partition))?;
+    parts[refused].fetch = ShareFetch::No;
+    Some(parts[refused].partition)
 }
 
 async fn perform_acknowledge(client: &Client, asked: ShareAcknowledgeRequest<'_>) -> Result<Vec<ShareResult>, Failure> {

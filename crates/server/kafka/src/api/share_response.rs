@@ -143,6 +143,7 @@ fn error_fields<T>(result: &Result<T, PartitionError>) -> (i16, Option<&str>) {
 
 /// The leader's id and epoch, or -1 if the leader is unknown. As in Kafka, both are 0 unless the leader has changed.
 fn current_leader(result: &ShareResult, hints: &mut Hints<'_>) -> (i32, i32) {
+    let own_id = hints.own_node().0;
     let errors = [result.fetched.as_ref().err(), result.acknowledged.as_ref().err()];
     match errors
         .into_iter()
@@ -151,6 +152,8 @@ fn current_leader(result: &ShareResult, hints: &mut Hints<'_>) -> (i32, i32) {
     {
         Some(error) => hints
             .leader(result.partition, error)
+            // A hint at this broker would keep the consumer from refreshing its metadata.
+            .filter(|leader| leader.id != own_id)
             .map_or((-1, -1), |leader| (leader.id, leader.epoch)),
         None => (0, 0),
     }

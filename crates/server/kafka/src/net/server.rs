@@ -21,6 +21,7 @@ use crate::context::{Client, Shared};
 use crate::log_limit::LogLimit;
 use crate::loggers::LoggerLevels;
 use crate::metrics::Metrics;
+use crate::prompts::{self, Peer};
 use crate::session::Session;
 use crate::settings::{ListenerSettings, Settings};
 
@@ -28,6 +29,7 @@ use super::closed::Closed;
 use super::connection::Connection;
 use super::listener::{Listener, distinct, shared_limit};
 use super::outgoing::WriteError;
+use super::request::RequestError;
 use super::socket::{limit_buffers, moved, prepare};
 use super::transport::Transport;
 
@@ -161,6 +163,8 @@ impl Bound {
             tasks.spawn(stop.clone().run_until_cancelled_owned(keys.watch()));
         }
         let shared = Arc::new(Shared::new(backend, self.settings, self.metrics));
+        let watching = prompts::watch_brokers(shared.clone(), shared.metadata().image());
+        tasks.spawn(stop.clone().run_until_cancelled_owned(watching));
         let refusals = Arc::new(Semaphore::new(shared.settings.refusals_max));
         let acceptor = |listener: Arc<Listener>| {
             Arc::new(Acceptor {
@@ -336,6 +340,7 @@ impl Acceptor {
             local: ends.local,
             peer: ends.peer,
             session,
+            peer_state: Peer::new(&self.shared.metadata().image()),
             response_memory: self.shared.responses.lease(),
             refused_batches: Default::default(),
             group_activity: Default::default(),
@@ -408,7 +413,12 @@ impl Acceptor {
                     tracing::warn!(listener = self.listener.name, %peer, reason = %closed, missed, "connection closed");
                 }
             }
-            Closed::ByPeer | Closed::Idle | Closed::OverQuota | Closed::Stopping | Closed::Write(_) => {
+            Closed::ByPeer
+            | Closed::Idle
+            | Closed::OverQuota
+            | Closed::Stopping
+            | Closed::Write(_)
+            | Closed::Request(RequestError::Prompted) => {
                 tracing::debug!(listener = self.listener.name, %peer, reason = %closed, "connection closed");
             }
             Closed::Stalled

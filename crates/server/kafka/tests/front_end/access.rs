@@ -33,6 +33,11 @@ const OPEN: &[ApiKey] = &[
     ApiKey::DescribeCluster,
     ApiKey::ListGroups,
     ApiKey::ListTransactions,
+    // These are refused for everybody.
+    ApiKey::CreateDelegationToken,
+    ApiKey::RenewDelegationToken,
+    ApiKey::ExpireDelegationToken,
+    ApiKey::DescribeDelegationToken,
     // Changes name their topic by id, and have a test of their own.
     ApiKey::ManageDeletedTopics,
 ];

@@ -160,6 +160,7 @@ pub fn cases() -> Vec<Case> {
     cases.extend(of_topics());
     cases.extend(of_groups());
     cases.extend(of_share_groups());
+    cases.extend(of_share_group_state());
     cases.extend(of_transactions());
     cases.extend(of_the_cluster());
     cases
@@ -358,5 +359,29 @@ fn of_the_cluster() -> Vec<Case> {
         DescribeAclsRequest { operation: 1 } 3 needs Describe Cluster;
         CreateAclsRequest { creations: one() } 3 needs Alter Cluster;
         DeleteAclsRequest { filters: one() } 3 needs Alter Cluster;
+    }
+}
+
+#[allow(clippy::needless_update)]
+fn of_share_group_state() -> Vec<Case> {
+    macro_rules! topics {
+        ($module:ident :: $topic:ident) => {
+            vec![$module::$topic {
+                partitions: one(),
+                ..Default::default()
+            }]
+        };
+    }
+    cases! {
+        InitializeShareGroupStateRequest { topics: topics!(initialize_share_group_state_request::InitializeStateData) } 0
+            needs ClusterAction Cluster;
+        ReadShareGroupStateRequest { topics: topics!(read_share_group_state_request::ReadStateData) } 0
+            needs ClusterAction Cluster;
+        WriteShareGroupStateRequest { topics: topics!(write_share_group_state_request::WriteStateData) } 1
+            needs ClusterAction Cluster;
+        DeleteShareGroupStateRequest { topics: topics!(delete_share_group_state_request::DeleteStateData) } 0
+            needs ClusterAction Cluster;
+        ReadShareGroupStateSummaryRequest { topics: topics!(read_share_group_state_summary_request::ReadStateSummaryData) } 1
+            needs ClusterAction Cluster;
     }
 }

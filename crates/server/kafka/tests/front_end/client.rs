@@ -36,6 +36,8 @@ pub fn settings() -> Settings {
     };
     Settings {
         listeners: vec![listener],
+        // Otherwise the front end would always wait for a newer image, which some tests take for a request's wait.
+        prompted_clients: klamm_broker::api::PromptedClients::None,
         ..Settings::default()
     }
 }

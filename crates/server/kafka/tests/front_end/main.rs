@@ -28,6 +28,7 @@ mod metadata;
 mod mirrors;
 mod offsets;
 mod produce;
+mod prompts;
 mod quorum;
 mod quotas;
 mod reassignments;

@@ -7,8 +7,8 @@ use klamm_metadata::feature::{METADATA_LEVEL, RECORD_VERSION};
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{
-    AccessRule, Config, FeatureLevel, Leadership, Listener, MetadataBatch, MetadataRecord, Partition, PartitionChange,
-    RegisterBroker, Topic,
+    AccessRule, BrokerChange, Cause, Config, Decision, FeatureLevel, Leadership, Listener, MetadataBatch,
+    MetadataRecord, Partition, PartitionChange, RegisterBroker, Topic,
 };
 use klamm_types::{LeaderEpoch, NodeId, TopicId, TopicPartition};
 
@@ -107,6 +107,19 @@ impl World {
             rack: (id == 3).then(|| "r3".to_owned()),
             fenced,
             last_unfenced_epoch: -1,
+            ..Default::default()
+        }));
+    }
+
+    pub fn fence(&mut self, id: i32, cause: Cause) {
+        self.apply(Record::BrokerChange(BrokerChange {
+            broker: id,
+            broker_epoch: self.image.broker(NodeId(id)).unwrap().epoch.0,
+            fenced: true,
+            decision: Some(Decision {
+                cause: cause.into(),
+                ..Default::default()
+            }),
             ..Default::default()
         }));
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use klamm_broker::access::AccessMode;
+use klamm_broker::api::PromptedClients;
 use klamm_broker::grpc::GrpcTls;
 use klamm_bucket::{Credentials, Encryption, Url};
 use klamm_security::sasl::Mechanism;
@@ -252,6 +253,9 @@ settings! {
     http_names: Vec<String> = Vec::new(), "", "text", |_| true;
     /// This node's rack. The replicas of a partition are spread across racks.
     rack: Option<String> = None, "", "text", |_| true;
+    /// The clients that this broker prompts to refresh their metadata after another broker has gone silent. With all, it
+    /// also prompts the consumers and idempotent producers of libraries that Klamm is not tested with.
+    prompted_clients: PromptedClients = PromptedClients::Tested, "", "none, tested or all", |_| true;
     /// If set, leaders redirect consumers to an in-sync follower whose rack matches the consumer's client.rack.
     replica_selector_class: Option<String> = None, "", "org.apache.kafka.common.replica.RackAwareReplicaSelector",
         |class| class.as_deref().is_none_or(|class| class == klamm_kafka_settings::RACK_AWARE_SELECTOR);

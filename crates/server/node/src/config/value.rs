@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use klamm_broker::api::PromptedClients;
 use klamm_security::Secret;
 
 pub(super) const SECRET: &str = "secret";
@@ -61,6 +62,8 @@ macro_rules! words {
     };
 }
 pub(super) use words;
+
+words!(PromptedClients, "text": None = "none", Tested = "tested", All = "all");
 
 /// Such as `expected off, report or on`.
 pub(super) fn expected_one_of(words: &[&str]) -> String {

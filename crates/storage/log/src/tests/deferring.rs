@@ -44,6 +44,18 @@ fn whatever_needs_the_file_writes_the_deferred_batches() {
 }
 
 #[test]
+fn one_read_returns_the_written_and_the_deferred_batches() {
+    let disk = SimDisk::new();
+    let (mut log, _) = busy(&disk);
+    log.tail.clear();
+    let read = match log.read(Offset(0), 1 << 20, Offset(11)).unwrap() {
+        crate::Read::Ready(batches) => batches,
+        crate::Read::Cold(read) => read.run().unwrap(),
+    };
+    assert_eq!(read.next_offset, Offset(11));
+}
+
+#[test]
 fn deferred_batches_are_limited_in_size_and_age() {
     let disk = SimDisk::new();
     let (mut log, _) = busy(&disk);

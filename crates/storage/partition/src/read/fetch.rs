@@ -38,6 +38,8 @@ pub struct FetchedData {
     pub log_start_offset: LogStartOffset,
     /// Whole batches, in pieces, so that nothing is copied to join them.
     pub records: Vec<Bytes>,
+    /// More records are readable after `records`, which end at a byte limit or with their segment.
+    pub has_more: bool,
     /// For readers of committed records: the aborted transactions that overlap `records`.
     pub aborted: Vec<AbortedTransaction>,
     /// Set instead of records if the client's log has diverged: an epoch, and its end offset here.
@@ -57,6 +59,7 @@ impl FetchedData {
     /// Leaves the records to a later fetch.
     pub fn omit_records(&mut self) {
         self.records.clear();
+        self.has_more = false;
         self.aborted.clear();
         self.tier = TierProgress::Unused;
     }
@@ -252,6 +255,7 @@ impl Draft {
         if batches.size > 0 && budget.admits(batches.size) {
             data.aborted = records.aborted.below(end)?;
             data.records = batches.chunks;
+            data.has_more = end < self.bound;
         }
         Ok(Fetched::Data(data))
     }

@@ -134,8 +134,8 @@ impl<C: Caller> Fetch<C> {
                 Some(Err(_)) => is_urgent |= part.error_held_until.is_none_or(|until| until <= now),
                 Some(Ok(data)) => {
                     is_urgent |= data.diverging.is_some() || data.preferred_replica.is_some();
-                    // A reader in the bucket has more to fetch, so it does not wait for `min_bytes`.
-                    is_urgent |= matches!(data.tier, TierProgress::Read(_));
+                    // A reader that has more to fetch does not wait for `min_bytes`.
+                    is_urgent |= data.has_more || matches!(data.tier, TierProgress::Read(_));
                     bytes += data.size();
                 }
             }

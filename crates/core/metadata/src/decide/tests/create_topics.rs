@@ -414,6 +414,24 @@ fn each_partition_spans_the_racks() {
 }
 
 #[test]
+fn the_brokers_of_equal_racks_get_equal_shares() {
+    let mut world = World::new();
+    for (rack, broker) in ["a", "b", "b", "a", "c", "c"].iter().zip(1..) {
+        world.run(&format!("register {broker} rack={rack}"));
+        world.run(&format!("unfence {broker}"));
+    }
+    for topic in 0..20 {
+        world.run(&format!("create t{topic} partitions=18 rf=3"));
+        let mut replicas: BTreeMap<NodeId, usize> = BTreeMap::new();
+        let created = world.image.topic_by_name(&format!("t{topic}")).unwrap();
+        for &broker in created.partitions.iter().flat_map(|state| &state.replicas) {
+            *replicas.entry(broker).or_default() += 1;
+        }
+        assert_eq!(replicas.into_values().collect::<Vec<_>>(), [9; 6], "topic {topic}");
+    }
+}
+
+#[test]
 fn the_first_replica_is_alive() {
     let mut world = World::with_brokers(3);
     world.run("fence 2");

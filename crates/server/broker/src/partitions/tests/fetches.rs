@@ -64,6 +64,11 @@ async fn min_bytes_counts_the_records_of_all_workers() {
     assert_eq!(node.partitions.metrics().fetched_bytes.get(), request.min_bytes as u64);
 
     request.min_bytes += 1;
+    let mut limited = request.clone();
+    limited.partitions[0].max_bytes = 1;
+    let with_more_to_read = node.partitions.fetch(limited).await;
+    assert_eq!(values(&with_more_to_read[0]), ["a"]);
+
     request.max_wait = Duration::from_millis(20);
     let at_the_deadline = node.partitions.fetch(request).await;
     assert_eq!(at_the_deadline.iter().map(values).collect::<Vec<_>>(), expected);

@@ -1,0 +1,175 @@
+"""Runs third-party clients that write or read steadily, as processes with a common interface.
+
+A client's arguments are ROLE BOOTSTRAP TOPIC NAME PARTITIONS [SETTING...]. The roles are `produce`, `transact`,
+`consume` and `share`, and NAME is the group or the transactional id. A producer sends the next number to each of
+PARTITIONS every 25 ms. The client prints `record PARTITION NUMBER` for each acknowledged number or consumed offset,
+`revoked` when it loses partitions, and `error TEXT`. The cluster may be Klamm's or Kafka's.
+"""
+
+import contextlib
+import itertools
+import os
+import socket
+import struct
+import subprocess
+import tempfile
+import threading
+import time
+from collections import defaultdict
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple, Self
+
+from harness import host_and_port, until
+
+HERE = Path(__file__).resolve().parent
+BROKERS = (1, 2, 3)
+FEED = "feed"
+FIND_COORDINATOR = 10
+
+
+class Client(NamedTuple):
+    """`library` is a name in requirements/, or `java`, `franz-go` or `kcat`."""
+
+    library: str
+    role: str
+    settings: str = ""
+
+    def writes(self) -> bool:
+        return self.role in ("produce", "transact")
+
+
+class Running:
+    """A client's process, and its reports so far."""
+
+    def __init__(
+        self, client: Client, command: Sequence[str], topic: str, partitions: Sequence[int], log: Path
+    ) -> None:
+        self.client, self.topic, self.partitions, self.log = client, topic, partitions, log
+        self.numbers: dict[int, list[int]] = defaultdict(list)
+        self.times: dict[int, list[float]] = defaultdict(list)
+        self.troubles: list[str] = []
+        with log.open("w") as errors:
+            self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, text=True)
+        self._listener = threading.Thread(target=self._listen)
+        self._listener.start()
+
+    def _listen(self) -> None:
+        for line in self.process.stdout or []:
+            kind, *words = line.split()
+            if kind == "record":
+                self.numbers[int(words[0])].append(int(words[1]))
+                self.times[int(words[0])].append(time.monotonic())
+            else:
+                self.troubles.append(line.strip())
+
+    def has_advanced_since(self, moment: float) -> bool:
+        assert self.process.poll() is None, f"{self.client} has exited: {self.troubles} {self.log.read_text()[-2000:]}"
+        return all(self.times[one] and self.times[one][-1] > moment for one in self.partitions)
+
+    def longest_pause(self, begin: float, end: float) -> float:
+        """The longest time without a record in any one partition."""
+        moments = ([begin, *(at for at in self.times[one] if begin < at < end), end] for one in self.partitions)
+        return max(later - earlier for times in moments for earlier, later in itertools.pairwise(times))
+
+    def stop(self) -> None:
+        self.process.kill()
+        self.process.wait()
+        self._listener.join()
+
+
+class Scene(contextlib.ExitStack):
+    """Clients on a cluster of three brokers. Klamm's client feeds the consumers, so no slow producer delays them."""
+
+    def __init__(self, klamm: str, bootstrap: str) -> None:
+        super().__init__()
+        self.klamm, self.bootstrap = klamm, bootstrap
+        self.running: list[Running] = []
+
+    def __enter__(self) -> Self:
+        self.folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        self._feed(FEED, list(self._create(FEED)))
+        return self
+
+    def _create(self, topic: str, leaders: Sequence[int] = BROKERS) -> dict[int, int]:
+        """Returns the leader of each partition."""
+        lists = ([leader, *(other for other in BROKERS if other != leader)] for leader in leaders)
+        assignment = ",".join(":".join(map(str, replicas)) for replicas in lists)
+        create = ["kafka-topics", "--bootstrap-server", self.bootstrap, "--create", "--topic", topic]
+        create += ["--replica-assignment", assignment]
+        subprocess.run(create, executable=self.klamm, check=True, stdout=subprocess.DEVNULL)
+        return dict(enumerate(leaders))
+
+    def _feed(self, topic: str, partitions: Sequence[int]) -> None:
+        for partition in partitions:
+            command = [self.klamm, "-b", self.bootstrap, "--timeout=300", "produce", topic, f"--partition={partition}"]
+            feeder = subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, bufsize=0)
+            self.enter_context(feeder)
+            self.callback(feeder.kill)
+            threading.Thread(target=feed, args=(feeder,), daemon=True).start()
+
+    def start(self, client: Client, coordinator: int, avoided: int | None = None) -> None:
+        """The client uses one partition on each broker, except on `avoided`."""
+        topic, partitions = f"topic-{len(self.running)}", list(range(len(BROKERS)))
+        if client.writes():
+            partitions = [partition for partition, leader in self._create(topic).items() if leader != avoided]
+        elif avoided:
+            partitions = list(self._create(topic, [broker for broker in BROKERS if broker != avoided]))
+            self._feed(topic, partitions)
+        else:
+            topic = FEED
+        names = (f"name-{len(self.running)}-{number}" for number in itertools.count())
+        name = next(name for name in names if self._coordinator(name, client.role == "transact") == coordinator)
+        arguments = [client.role, self.bootstrap, topic, name, ",".join(map(str, partitions)), *client.settings.split()]
+        if client.library == "kcat":
+            command = ["kcat", "-b", self.bootstrap, "-u", "-f", r"record %p %o\n", "-G", name, topic]
+        else:
+            command = [*program(client.library, self.folder), *arguments]
+        self.running.append(Running(client, command, topic, partitions, self.folder / f"{name}.log"))
+        self.callback(self.running[-1].stop)
+
+    def wait_until_steady(self) -> None:
+        now = time.monotonic()
+        for one in self.running:
+            until(f"{one.client} works", lambda one=one: one.has_advanced_since(now))  # type: ignore[misc]
+
+    def _coordinator(self, name: str, is_transactional: bool) -> int:
+        def found() -> tuple[int] | None:
+            request = struct.pack(">hhihh", FIND_COORDINATOR, 1, 0, 0, len(name))
+            request += name.encode() + bytes([is_transactional])
+            with socket.create_connection(host_and_port(self.bootstrap.split(",")[0])) as connection:
+                connection.sendall(struct.pack(">i", len(request)) + request)
+                stream = connection.makefile("rb")
+                response = stream.read(int.from_bytes(stream.read(4)))
+            error, message_length = struct.unpack_from(">hh", response, 8)
+            return None if error else struct.unpack_from(">i", response, 12 + max(message_length, 0))
+
+        answer = until(f"{name} has a coordinator", found)
+        assert answer
+        return answer[0]
+
+
+def feed(feeder: subprocess.Popen[bytes]) -> None:
+    with contextlib.suppress(OSError, ValueError):
+        while feeder.stdin:
+            feeder.stdin.write(b"x\n")
+            time.sleep(0.025)
+
+
+def program(library: str, folder: Path) -> list[str]:
+    """Builds or installs the library's client if necessary."""
+    if library == "franz-go":
+        if not (folder / "steady").exists():
+            subprocess.run(["go", "build", "-o", folder, "./steady"], check=True, cwd=HERE / "franz-go")
+        return [str(folder / "steady")]
+    if library == "java":
+        home = os.environ.get("KAFKA_HOME") or os.path.join(tempfile.gettempdir(), "kafka-peer")
+        if not (folder / "SteadyClient.class").exists():
+            subprocess.run([HERE / "../../scripts/kafka-peer/cluster", "setup"], check=True)
+            compiler = ["javac", "-proc:none", "-cp", f"{home}/lib/*", "-d", str(folder)]
+            subprocess.run([*compiler, HERE / "SteadyClient.java"], check=True)
+        options = ["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+        options += [f"-Dlog4j.configurationFile={home}/log4j2.properties", "-cp", f"{folder}:{home}/lib/*"]
+        return ["java", *options, "SteadyClient"]
+    environment = subprocess.check_output([HERE / "environment", library], text=True).strip()
+    return [f"{environment}/bin/python", str(HERE / "steady_client.py")]

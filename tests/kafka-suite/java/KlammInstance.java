@@ -1,0 +1,102 @@
+package org.apache.kafka.common.test;
+
+import java.util.Collection;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.stream.Collectors;
+import kafka.server.ControllerServer;
+import kafka.server.KafkaBroker;
+import org.apache.kafka.clients.consumer.GroupProtocol;
+import org.apache.kafka.common.acl.AccessControlEntry;
+import org.apache.kafka.common.acl.AclBinding;
+import org.apache.kafka.common.acl.AclBindingFilter;
+import org.apache.kafka.common.network.ListenerName;
+import org.apache.kafka.common.test.api.ClusterConfig;
+import org.apache.kafka.common.test.api.Type;
+import org.apache.kafka.common.utils.Utils;
+import org.apache.kafka.server.fault.FaultHandlerException;
+
+/** The cluster that a test sees. Where Kafka's version looks into its nodes, this one asks through the Kafka protocol. */
+public class KlammInstance implements ClusterInstance {
+    private final ClusterConfig config;
+    private final Type type;
+    private final KafkaClusterTestKit kit;
+    private boolean isStarted;
+    private boolean isStopped;
+
+    public KlammInstance(ClusterConfig config, Type type) {
+        this.config = config;
+        this.type = type;
+        var layout = new TestKitNodes.Builder()
+            .setCombined(type == Type.CO_KRAFT)
+            .setNumControllerNodes(config.numControllers())
+            .setNumBrokerNodes(config.numBrokers())
+            .setNumDisksPerBroker(config.numDisksPerBroker())
+            .setBrokerListenerName(config.brokerListenerName())
+            .setBrokerSecurityProtocol(config.brokerSecurityProtocol())
+            .setPerServerProperties(config.perServerOverrideProperties());
+        var builder = new KafkaClusterTestKit.Builder(layout.build());
+        config.serverProperties().forEach(builder::setConfigProp);
+        try {
+            kit = builder.build();
+        } catch (Exception error) {
+            throw new IllegalStateException(error);
+        }
+    }
+
+    @Override
+    public void start() {
+        if (!isStarted) {
+            isStarted = true;
+            kit.startup();
+        }
+    }
+
+    @Override
+    public void stop() {
+        isStopped = true;
+        Utils.closeQuietly(kit, "the cluster");
+    }
+
+    @Override
+    public void waitTopicCreation(String topic, int count) {
+        KafkaClusterTestKit.await(
+            topic + " exists", () -> BrokerView.partitions(kit, topic).filter(all -> all.size() == count).isPresent());
+    }
+
+    @Override
+    public void waitTopicDeletion(String topic) {
+        KafkaClusterTestKit.await(topic + " is gone", () -> BrokerView.partitions(kit, topic).isEmpty());
+    }
+
+    @Override
+    public void waitAcls(AclBindingFilter filter, Collection<AccessControlEntry> entries) {
+        KafkaClusterTestKit.await("the ACLs are " + entries, () -> {
+            var acls = kit.admin().describeAcls(filter).values().get();
+            return acls.stream().map(AclBinding::entry).collect(Collectors.toSet()).equals(Set.copyOf(entries));
+        });
+        kit.awaitConsistentMetadata();
+    }
+
+    @Override public void ensureConsistentMetadata() { kit.awaitConsistentMetadata(); }
+    @Override public void waitForReadyBrokers() { kit.waitForReadyBrokers(); }
+    @Override public void shutdownBroker(int id) { kit.brokers().get(id).shutdown(); }
+    @Override public void startBroker(int id) { kit.brokers().get(id).startup(); }
+    @Override public boolean started() { return isStarted; }
+    @Override public boolean stopped() { return isStopped; }
+    @Override public Type type() { return type; }
+    @Override public ClusterConfig config() { return config; }
+    @Override public String clusterId() { return kit.nodes().clusterId(); }
+    @Override public String bootstrapServers() { return kit.bootstrapServers(); }
+    @Override public ListenerName clientListener() { return config.brokerListenerName(); }
+    @Override public ListenerName controllerListenerName() { return config.controllerListenerName(); }
+    @Override public Map<Integer, KafkaBroker> brokers() { return new TreeMap<>(kit.brokers()); }
+    @Override public Set<Integer> controllerIds() { return kit.nodes().controllerNodes().keySet(); }
+    @Override public Set<GroupProtocol> supportedGroupProtocols() { return Set.of(GroupProtocol.values()); }
+    @Override public Optional<FaultHandlerException> firstFatalException() { return Optional.empty(); }
+    @Override public Optional<FaultHandlerException> firstNonFatalException() { return Optional.empty(); }
+    @Override public Map<Integer, ControllerServer> controllers() { throw BrokerView.internal("a controller's object"); }
+    @Override public String bootstrapControllers() { throw BrokerView.internal("a controller's Kafka listener"); }
+}
