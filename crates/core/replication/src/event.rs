@@ -173,6 +173,8 @@ pub enum SubscribeAnswer {
         log_start: LogStartOffset,
         /// Below this offset, the leader's log may lack expired tombstones and transaction markers.
         recopy_offset: Offset,
+        /// For an empty log, which has no epochs to compare: the producers with a transaction open where that log begins.
+        open_transactions: Option<Box<ProducerTable>>,
     },
     /// The logs diverge. The leader's log holds `epoch`, its largest epoch not above the follower's last one, up to
     /// `end_offset`.

@@ -20,7 +20,7 @@ use klamm_record::Batch;
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{HighWatermark, LeaderEpoch, LogStartOffset, Moment, NodeId, Offset};
 
-use self::cuts::{cannot_begin_with, divergence};
+use self::cuts::{cannot_begin_with, corrected_producers, divergence};
 use crate::catch_up::CatchUp;
 use crate::credit::CreditWindow;
 use crate::effect::{self, Alarm, Effect, Lane, Role};
@@ -142,7 +142,11 @@ impl Follower {
                 high_watermark,
                 log_start,
                 recopy_offset,
+                open_transactions,
             } => {
+                if let Some(producers) = open_transactions.and_then(|leaders| corrected_producers(ctx, &leaders)) {
+                    return self.restart(ctx, ctx.log.accepted, producers);
+                }
                 (self.state, self.has_matched) = (State::Streaming, true);
                 self.inherit_recopy_offset(ctx, recopy_offset);
                 self.take_news(high_watermark, log_start);
@@ -420,7 +424,7 @@ impl Follower {
     fn cut(&mut self, ctx: &mut Context<'_>, cut: Cut) {
         let (Cut::To(to) | Cut::RestartAt(to)) = cut;
         if cut == Cut::RestartAt(ctx.log.local_start.into()) {
-            // The deleted records were committed, so their transactions are still open.
+            // The next subscription adds the transactions that only the truncated records had ended.
             let producers = ctx.log.producers.below(to, PRODUCERS_TOLD_MAX);
             return self.restart(ctx, to, producers);
         }

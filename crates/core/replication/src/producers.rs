@@ -395,6 +395,23 @@ impl ProducerTable {
         table
     }
 
+    /// Replaces the open transactions with those of `other`. Returns whether they differed.
+    pub(crate) fn adopt_transactions(&mut self, other: &ProducerTable) -> bool {
+        let open = |table: &ProducerTable| table.transactions.open_below(self.end).collect::<BTreeSet<_>>();
+        let (own, others) = (open(self), open(other));
+        for &producer in own.difference(&others) {
+            if let Some(mut entry) = self.take(producer) {
+                entry.transaction_start = None;
+                self.put(producer, entry);
+            }
+        }
+        for (&producer, entry) in others.iter().filter_map(|id| other.producers.get_key_value(id)) {
+            self.take(producer);
+            self.put(producer, entry.clone());
+        }
+        own != others
+    }
+
     fn put(&mut self, producer: ProducerId, entry: ProducerEntry) {
         match entry.transaction_start {
             Some(first) => self.transactions.begin(first, producer),

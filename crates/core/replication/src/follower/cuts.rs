@@ -1,9 +1,11 @@
 //! Where a follower truncates or restarts its log, so that it can continue with the leader's batches.
 
 use klamm_record::Batch;
+use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Offset};
 
 use crate::log_state::Cut;
+use crate::producers::{PRODUCERS_TOLD_MAX, ProducerTable};
 use crate::replica::Context;
 
 /// Where to truncate. The leader's log holds `epoch` up to `end_offset`; this log may hold less of that epoch, or none.
@@ -29,4 +31,17 @@ pub(super) fn cannot_begin_with(ctx: &Context<'_>, first: Option<&Batch>) -> Opt
     let first = first.filter(|_| ctx.log.is_empty())?;
     let (elsewhere, deleted) = (first.base_offset() != ctx.log.accepted, ctx.log.epochs.deleted());
     (elsewhere || first.leader_epoch() < deleted).then(|| first.base_offset())
+}
+
+/// The producer state with which an empty log must restart; `None` if it has the same open transactions as the leader.
+///
+/// The state of an empty log comes from records that are gone. After an unclean election, the leader may lack the marker
+/// or the first batch of one of their transactions.
+pub(super) fn corrected_producers(ctx: &Context<'_>, leaders: &ProducerTable) -> Option<ProducerTable> {
+    if !ctx.log.is_empty() || is_planted(Bug::KeepDivergedTransactions) {
+        return None;
+    }
+    let mut producers = ctx.log.producers.below(ctx.log.accepted, PRODUCERS_TOLD_MAX);
+    let has_changed = producers.adopt_transactions(&leaders.below(ctx.log.accepted, 0));
+    has_changed.then_some(producers)
 }

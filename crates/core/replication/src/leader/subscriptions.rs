@@ -330,13 +330,15 @@ fn compare(
     if next < log.log_start.into() {
         return out_of_range();
     }
+    let is_empty = subscribe.last_epoch == LeaderEpoch::NONE;
     let accepted = SubscribeAnswer::Accepted {
         high_watermark: log.high_watermark,
         log_start: log.log_start,
         recopy_offset: log.recopy_offset,
+        open_transactions: (is_empty && next > Offset(0)).then(|| Box::new(log.producers.below(next, 0))),
     };
-    if subscribe.last_epoch == LeaderEpoch::NONE {
-        // An empty log cannot diverge, but it must not begin beyond the leader's log end.
+    if is_empty {
+        // An empty log has no records that could diverge, but it must not begin beyond the leader's log end.
         return if next <= log.written { accepted } else { out_of_range() };
     }
     match log.epochs.end_of(subscribe.last_epoch, log.written) {

@@ -161,10 +161,12 @@ pub fn to_answer(key: SubscriptionKey, answer: &SubscribeAnswer) -> Subscription
             high_watermark,
             log_start,
             recopy_offset,
+            open_transactions,
         } => Answer::Accepted(Accepted {
             high_watermark: high_watermark.0,
             log_start_offset: log_start.0,
             recopy_offset: recopy_offset.0,
+            open_transactions: open_transactions.as_ref().map(|producers| producers.encode()),
         }),
         SubscribeAnswer::Diverged { epoch, end_offset } => Answer::Diverged(Diverged {
             epoch: epoch.0,
@@ -199,6 +201,10 @@ pub fn from_answer(message: &SubscriptionAnswer, leader: NodeId) -> Result<Event
             high_watermark: HighWatermark(accepted.high_watermark),
             log_start: LogStartOffset(accepted.log_start_offset),
             recopy_offset: Offset(accepted.recopy_offset),
+            open_transactions: (accepted.open_transactions.as_ref())
+                .map(|bytes| ProducerTable::decode(bytes).map(Box::new))
+                .transpose()
+                .map_err(MessageError::Producers)?,
         },
         Answer::Diverged(diverged) => SubscribeAnswer::Diverged {
             epoch: LeaderEpoch(diverged.epoch),

@@ -127,6 +127,7 @@ fn a_log_that_begins_anew_begins_with_the_whole_batch() {
         recopy_offset: Offset(0),
         high_watermark: HighWatermark(20),
         log_start: LogStartOffset(14),
+        open_transactions: None,
     };
     let batches = |number| {
         Event::ReplicaBatches(ReplicaBatches {

@@ -8,8 +8,8 @@ use klamm_types::{
 
 use super::{Stage, accepted, answer, completions, plain, refused, sequenced};
 use crate::{
-    Acks, Alarm, AlterAttempt, AlterOutcome, AlterPartition, Effect, Event, Rate, ReplaceReason, SubscribeAnswer,
-    SubscriptionNumber, Throttle, event,
+    Acks, Alarm, AlterAttempt, AlterOutcome, AlterPartition, Effect, Event, ProducerTable, Rate, ReplaceReason,
+    SubscribeAnswer, SubscriptionNumber, Throttle, event,
 };
 
 fn proposal(attempt: u64, partition_epoch: i32, nodes: &[i32], lost: &[i32]) -> Effect {
@@ -330,7 +330,7 @@ fn a_subscription_of_a_newer_epoch_waits_for_the_leadership() {
 
 #[test]
 fn logs_are_compared_by_epochs() {
-    let mut producers = crate::ProducerTable::new(Offset(0));
+    let mut producers = ProducerTable::new(Offset(0));
     producers.replay(&sequenced(0, 2).assigned(Offset(2), LeaderEpoch(2)), Timestamp(1));
     producers.replay(&sequenced(2, 1).assigned(Offset(29), LeaderEpoch(7)), Timestamp(1));
     let mut stage = Stage::open(crate::OpenedLog {
@@ -359,22 +359,23 @@ fn logs_are_compared_by_epochs() {
         log_start: LogStartOffset(5),
         producers: told.clone(),
     };
-    let accepted = || SubscribeAnswer::Accepted {
+    let accepted = |open_transactions| SubscribeAnswer::Accepted {
+        open_transactions,
         recopy_offset: Offset(0),
         high_watermark: HighWatermark(5),
         log_start: LogStartOffset(5),
     };
     let cases = [
-        (30, 7, accepted()),
-        (20, 4, accepted()),
-        (15, 4, accepted()),
+        (30, 7, accepted(None)),
+        (20, 4, accepted(None)),
+        (15, 4, accepted(None)),
         (21, 4, diverged(4, 20)),
         (25, 6, diverged(4, 20)),
         (12, 3, diverged(2, 10)),
         (9, 1, out_of_range()),
         (4, 2, out_of_range()),
         (31, 7, diverged(7, 30)),
-        (5, -1, accepted()),
+        (5, -1, accepted(Some(Box::new(ProducerTable::new(Offset(5)))))),
         (31, -1, out_of_range()),
     ];
     for (index, (next, last_epoch, expected)) in cases.into_iter().enumerate() {

@@ -346,6 +346,7 @@ pub fn accepted(high_watermark: i64) -> SubscribeAnswer {
         recopy_offset: Offset(0),
         high_watermark: HighWatermark(high_watermark),
         log_start: LogStartOffset(0),
+        open_transactions: None,
     }
 }
 

@@ -23,6 +23,7 @@ fn answer_for(kind: u8, first: u8, second: u8) -> SubscribeAnswer {
             recopy_offset: Offset(0),
             high_watermark: HighWatermark(i64::from(first)),
             log_start: LogStartOffset(0),
+            open_transactions: None,
         },
         1 => SubscribeAnswer::Diverged {
             epoch: LeaderEpoch(i32::from(first % 6)),

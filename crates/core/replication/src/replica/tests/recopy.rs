@@ -30,6 +30,7 @@ fn accepted_below(recopy_offset: i64) -> SubscribeAnswer {
         high_watermark: HighWatermark(100),
         log_start: LogStartOffset(0),
         recopy_offset: Offset(recopy_offset),
+        open_transactions: None,
     }
 }
 

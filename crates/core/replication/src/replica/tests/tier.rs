@@ -306,6 +306,7 @@ fn a_follower_adopts_a_log_start_inside_its_first_batch_after_each_restart() {
         high_watermark: HighWatermark(2),
         log_start,
         recopy_offset: Offset(0),
+        open_transactions: None,
     };
     let push = |subscription| {
         Event::ReplicaBatches(ReplicaBatches {

@@ -4,14 +4,16 @@
 use std::time::Duration;
 
 use klamm_record::{AbortedTransaction, Batch, TxnResult};
-use klamm_types::{ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, ProducerEpoch, ProducerId};
+use klamm_types::{
+    ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp,
+};
 
-use super::{Stage, completions, failed, plain};
+use super::{Stage, answered, completions, failed, plain, sequenced, subscribed};
 use crate::effect::VerifyTransaction;
 use crate::event::{ParkFetch, TransactionVerified};
 use crate::{
-    Acks, Effect, Event, Generation, Isolation, Lane, Origin, Produce, ReplicaBatches, RequestId, SubscriptionNumber,
-    VerificationAttempt, producers,
+    Acks, Effect, Event, Generation, Isolation, Lane, OpenedLog, Origin, Produce, ProducerTable, ReplicaBatches,
+    RequestId, SubscribeAnswer, SubscriptionNumber, VerificationAttempt, producers,
 };
 
 /// A batch with one record of producer 9 in a transaction.
@@ -246,4 +248,48 @@ fn late_markers_and_old_producers_are_refused() {
     let mut fresh = Stage::leading();
     let effects = fresh.produce_from(second, 1, stranger);
     assert_eq!(effects, refused(1, ErrorCode::OutOfOrderSequenceNumber));
+}
+
+/// Found by simulation: an unclean election removed a marker, and the follower had already deleted the transaction's
+/// records. Its last stable offset passed the transaction, which was open again.
+#[test]
+fn an_empty_log_adopts_the_open_transactions_of_the_leader() {
+    let table = |batches: &[Batch]| {
+        let mut table = ProducerTable::default();
+        for batch in batches {
+            table.replay(batch, Timestamp(0));
+        }
+        table.below(Offset(5), 10)
+    };
+    let open_by = |producer| producers::tests::in_transaction(producer, 0, 0, 3);
+    let subscribe = |own: ProducerTable, leaders: ProducerTable| {
+        let mut stage = Stage::open(OpenedLog {
+            log_start: LogStartOffset(5),
+            log_end: Offset(5),
+            flushed: Offset(5),
+            producers: own,
+            ..OpenedLog::default()
+        });
+        let (number, ..) = subscribed(&stage.follow(2, 5));
+        let accepted = SubscribeAnswer::Accepted {
+            high_watermark: HighWatermark(5),
+            log_start: LogStartOffset(0),
+            recopy_offset: Offset(0),
+            open_transactions: Some(Box::new(leaders)),
+        };
+        let mut effects = stage.step(answered(number, accepted)).into_iter();
+        effects.find_map(|effect| match effect {
+            Effect::RestartLog {
+                at: Offset(5),
+                producers,
+            } => Some(producers),
+            _ => None,
+        })
+    };
+    let leaders = table(&[open_by(77)]);
+    let adopted = subscribe(table(&[sequenced(0, 3), open_by(78)]), leaders.clone()).expect("the log restarts");
+    let open = adopted.iter().filter(|(_, entry)| entry.transaction_start.is_some());
+    assert_eq!(open.map(|(producer, _)| producer).collect::<Vec<_>>(), [ProducerId(77)]);
+    assert_eq!(adopted.len(), 3, "the other producers keep their sequences");
+    assert_eq!(subscribe(adopted, leaders), None, "one restart is enough");
 }
