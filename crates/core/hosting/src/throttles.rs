@@ -17,6 +17,7 @@ use crate::rates::Rates;
 /// An idle bucket saves tokens for this long, which makes up for late timers.
 const BURST: Duration = Duration::from_millis(50);
 const GRANTS_PER_SECOND: u64 = 40;
+/// A rate below this many bytes per second grants one second of its bytes instead.
 const GRANT_BYTES_MIN: u64 = 1 << 10;
 /// Even the smallest grant admits a whole batch, so each grant reserves at least this much disk space.
 const SPACE_BYTES_MIN: u64 = 1 << 20;
@@ -112,7 +113,9 @@ impl Throttles {
         let mut grants = Vec::new();
         while let Some(((rate, directory), request)) = self.take_due(now) {
             let limit = self.buckets.get(&rate).map_or(u64::MAX, |bucket| bucket.rate() as u64);
-            let mut bytes = (limit / GRANTS_PER_SECOND).max(GRANT_BYTES_MIN).min(bytes_max);
+            let mut bytes = (limit / GRANTS_PER_SECOND)
+                .max(GRANT_BYTES_MIN.min(limit))
+                .min(bytes_max);
             let is_incoming_move = directory.is_some();
             if let Some(space) = directory.and_then(|directory| self.space_bytes.get_mut(&directory)) {
                 bytes = bytes.min(*space);

@@ -187,7 +187,10 @@ pub struct ActiveProducer {
     pub epoch: ProducerEpoch,
     /// `NONE` before the first record of this epoch.
     pub last_sequence: Sequence,
-    pub last_timestamp: Timestamp,
+    /// When its last batch arrived, by this replica's clock.
+    pub last_seen: Timestamp,
+    /// The largest timestamp in its last batch; `None` before the first record of this epoch.
+    pub last_timestamp: Option<Timestamp>,
     /// -1: it has not ended a transaction in this partition.
     pub coordinator_epoch: i32,
     /// The first offset of its open transaction.

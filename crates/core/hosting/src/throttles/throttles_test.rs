@@ -66,10 +66,13 @@ fn many_partitions_share_the_rate_evenly_whatever_their_batch_size() {
 #[test]
 fn a_new_rate_applies_to_the_debt_and_a_pause_needs_no_timer() {
     let (mut throttles, now) = (waiting(4, Some(1)), Moment(0));
-    assert_eq!(granted(&mut throttles, now), [(0, 1024)]);
+    assert_eq!(granted(&mut throttles, now), [(0, 1)]);
+    assert_eq!(throttles.next_deadline(), Some(Moment(1_000_000)));
+    throttles.handle(now, partition(0), MOVE, ThrottleUse::Refund { bytes: 1 });
+    assert_eq!(granted(&mut throttles, now), [(1, 1)]);
+    let (bytes, excess) = (1024, 1023);
+    throttles.handle(now, partition(1), MOVE, ThrottleUse::Transferred { bytes, excess });
     assert_eq!(throttles.next_deadline(), Some(Moment(1_024_000_000)));
-    throttles.handle(now, partition(0), MOVE, ThrottleUse::Refund { bytes: 1024 });
-    assert_eq!(granted(&mut throttles, now), [(1, 1024)]);
     throttles.set_rates(now, rates(Some(1_024_000)));
     assert_eq!(throttles.next_deadline(), Some(Moment(1000)));
     throttles.set_rates(now, rates(Some(0)));

@@ -173,16 +173,18 @@ async fn describe_partition(
         partition_index: number,
         error_code: code.code(),
         error_message: code.is_error().then(|| code.sentence()),
-        active_producers: producers.iter().map(producer_state).collect(),
+        active_producers: producers.iter().map(|one| producer_state(client, one)).collect(),
     }
 }
 
-fn producer_state(producer: &ActiveProducer) -> ProducerState {
+fn producer_state(client: &Client, producer: &ActiveProducer) -> ProducerState {
+    // Klamm's search for hanging transactions needs the time of arrival, because a record can carry any timestamp.
+    let of_record = producer.last_timestamp.filter(|_| !client.peer_state.is_klamm());
     ProducerState {
         producer_id: producer.id.0,
         producer_epoch: i32::from(producer.epoch.0),
         last_sequence: producer.last_sequence.0,
-        last_timestamp: producer.last_timestamp.0,
+        last_timestamp: of_record.unwrap_or(producer.last_seen).0,
         coordinator_epoch: producer.coordinator_epoch,
         current_txn_start_offset: producer.transaction_start.map_or(-1, |offset| offset.0),
     }

@@ -217,7 +217,8 @@ async fn an_operator_can_end_a_transaction_and_see_who_has_one() {
         id: ProducerId(7),
         epoch: ProducerEpoch(3),
         last_sequence: Sequence(9),
-        last_timestamp: Timestamp(1000),
+        last_seen: Timestamp(2000),
+        last_timestamp: Some(Timestamp(1000)),
         coordinator_epoch: -1,
         transaction_start: Some(Offset(5)),
     };
@@ -235,6 +236,7 @@ async fn an_operator_can_end_a_transaction_and_see_who_has_one() {
         (seen.producer_id, seen.last_sequence, seen.current_txn_start_offset),
         (7, 9, 5)
     );
+    assert_eq!(seen.last_timestamp, 1000);
 }
 
 #[tokio::test]

@@ -129,7 +129,8 @@ pub(crate) fn producers(
         id,
         epoch: entry.epoch,
         last_sequence: entry.last_sequence(),
-        last_timestamp: entry.last_seen,
+        last_seen: entry.last_seen,
+        last_timestamp: entry.batches.back().map(|batch| batch.max_timestamp),
         coordinator_epoch: entry.coordinator_epoch,
         transaction_start: entry.transaction_start,
     });
