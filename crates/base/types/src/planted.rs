@@ -137,8 +137,6 @@ bugs! {
     ShowOffsetsEarly "show-offsets-early";
     /// Replication: a transaction no longer holds back the last stable offset as soon as its marker is accepted.
     TrustAcceptedMarker "trust-accepted-marker";
-    /// Replication: a follower with an empty log keeps the transactions of a history that an unclean election replaced.
-    KeepDivergedTransactions "keep-diverged-transactions";
     /// Replication: a producer that was fenced may go on.
     AcceptZombie "accept-zombie";
     /// Mirroring: the source's producers stay in the producer table after a promotion.

@@ -1,7 +1,6 @@
 //! Where a follower truncates or restarts its log, so that it can continue with the leader's batches.
 
 use klamm_record::Batch;
-use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Offset};
 
 use crate::log_state::Cut;
@@ -38,7 +37,7 @@ pub(super) fn cannot_begin_with(ctx: &Context<'_>, first: Option<&Batch>) -> Opt
 /// The state of an empty log comes from records that are gone. After an unclean election, the leader may lack the marker
 /// or the first batch of one of their transactions.
 pub(super) fn corrected_producers(ctx: &Context<'_>, leaders: &ProducerTable) -> Option<ProducerTable> {
-    if !ctx.log.is_empty() || is_planted(Bug::KeepDivergedTransactions) {
+    if !ctx.log.is_empty() {
         return None;
     }
     let mut producers = ctx.log.producers.below(ctx.log.accepted, PRODUCERS_TOLD_MAX);

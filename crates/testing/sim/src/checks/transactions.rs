@@ -29,7 +29,7 @@ pub struct Observer {
     aborted: Vec<Vec<Aborted>>,
     /// By partition: whether the batches still come from a mirror's source, whose transactions are not numbered.
     is_mirrored: Vec<bool>,
-    /// By partition: the copied batches of open transactions, as last offset, producer and base offset.
+    /// By partition: the batches of open transactions, as last offset, producer and base offset.
     undecided: Vec<BTreeMap<Offset, (ProducerId, Offset)>>,
     /// By transactional id.
     offsets: BTreeMap<String, OffsetsWithTransaction>,
@@ -117,15 +117,14 @@ impl Observer {
             *open = OpenTransactions::default();
             let is_decided = self.stable(partition, header.base_offset, log_start);
             self.is_mirrored[partition] = false;
+            self.undecided[partition].clear();
             return is_decided;
         }
         let (producer, epoch) = (header.producer_id, header.producer_epoch);
         let Some(marker) = EndTxnMarker::from_batch(batch) else {
             let key = (partition, producer, epoch, header.base_sequence.0);
             let transaction = self.sent.get(&key).copied().unwrap_or_default();
-            if self.is_mirrored[partition] {
-                self.undecided[partition].insert(header.last_offset(), (producer, header.base_offset));
-            }
+            self.undecided[partition].insert(header.last_offset(), (producer, header.base_offset));
             return open.wrote((producer, epoch), transaction, header.base_offset);
         };
         let ending = match marker.result {
@@ -207,13 +206,18 @@ impl Observer {
         })
     }
 
-    /// Checks the last stable offset of a replica. Only a mirror's source deletes batches of open transactions, and a
-    /// transaction then counts from its first remaining batch.
+    /// Checks the last stable offset of a replica. A replica may lack the first batches of an open transaction: a
+    /// mirror's source has deleted them, or the replica has deleted them before a permitted loss removed the committed
+    /// marker. The transaction then counts from its first remaining batch, so no reader gets an undecided record.
     ///
     /// # Errors
     /// It passes an open transaction.
     pub fn stable(&self, partition: usize, last_stable: Offset, log_start: Offset) -> Result<(), Broken> {
-        if self.is_mirrored.get(partition) == Some(&true) {
+        if self
+            .is_mirrored
+            .get(partition)
+            .is_some_and(|&is_mirrored| is_mirrored || self.may_hang(partition))
+        {
             let mut remaining = OpenTransactions::default();
             for (producer, base) in self.undecided[partition].range(log_start..).map(|(_, batch)| *batch) {
                 remaining.wrote((producer, ProducerEpoch(0)), 0, base)?;
