@@ -19,7 +19,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-text", ""),
     ("klamm-security", "trust http-client text"),
     ("klamm-proto", "metadata-records"),
-    ("klamm-trace", "proto"),
+    ("klamm-trace", "types proto"),
     ("klamm-transport", "types metadata-records proto security"),
     ("klamm-metadata", "types metadata-records text"),
     ("klamm-planner", "types metadata-records metadata"),

@@ -10,9 +10,7 @@
 //! to `orders` again.
 
 use anyhow::bail;
-use klamm_client::{
-    Client, ClientConfig, ConsumerConfig, ConsumerRecord, Failure, GroupConfig, OffsetReset, RetryConfig,
-};
+use klamm_client::{Client, ConsumerRecord, Failure, OffsetReset, RetryConfig};
 
 #[derive(Debug, thiserror::Error)]
 #[error("the shop is closed")]
@@ -40,15 +38,12 @@ async fn main() -> anyhow::Result<()> {
     let [bootstrap, topic, group] = arguments.as_slice() else {
         bail!("usage: dead_letters BOOTSTRAP TOPIC GROUP");
     };
-    let client = Client::connect(ClientConfig::new(bootstrap)).await?;
-    let config = ConsumerConfig {
-        offset_reset: OffsetReset::Earliest,
-        group: Some(GroupConfig::new(group)),
-        ..ConsumerConfig::default()
-    };
-    let consumer = client
-        .retrying_consumer([topic.as_str()], config, RetryConfig::default())
-        .await?;
+    let client = Client::builder(bootstrap).connect().await?;
+    let builder = client
+        .consumer_builder()
+        .group(group)
+        .offset_reset(OffsetReset::Earliest);
+    let consumer = builder.build_retrying([topic.as_str()], RetryConfig::default()).await?;
     let stop = async { tokio::signal::ctrl_c().await.unwrap_or_default() };
     consumer.run(stop, process).await?;
     Ok(())

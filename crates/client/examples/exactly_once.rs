@@ -12,9 +12,8 @@ use std::time::Duration;
 
 use anyhow::bail;
 use klamm_client::{
-    Client, ClientConfig, Consumer, ConsumerConfig, ConsumerRecord, GroupConfig, IsolationLevel, OffsetReset,
-    ProducerRecord, Recovery, Start, TransactionError, TransactionOutcome, TransactionalProducer,
-    TransactionalProducerConfig,
+    Client, Consumer, ConsumerRecord, IsolationLevel, OffsetReset, ProducerRecord, Recovery, Start, TransactionError,
+    TransactionOutcome, TransactionalProducer,
 };
 
 fn transform(record: &ConsumerRecord, target: &str) -> ProducerRecord {
@@ -61,20 +60,16 @@ async fn main() -> anyhow::Result<()> {
     let [bootstrap, source, target, id] = arguments.as_slice() else {
         bail!("usage: exactly_once BOOTSTRAP SOURCE TARGET TRANSACTIONAL_ID");
     };
-    let client = Client::connect(ClientConfig::new(bootstrap)).await?;
+    let client = Client::builder(bootstrap).connect().await?;
     // First the producer: it ends what its predecessor left open, so that the committed offsets are final.
-    let mut producer = client
-        .transactional_producer(TransactionalProducerConfig::new(id))
-        .await?;
-    let mut consumer = client.consumer(ConsumerConfig {
-        isolation: IsolationLevel::ReadCommitted,
-        offset_reset: OffsetReset::Earliest,
-        group: Some(GroupConfig {
-            auto_commit_interval: None,
-            ..GroupConfig::new(format!("{source}-to-{target}"))
-        }),
-        ..ConsumerConfig::default()
-    });
+    let mut producer = client.producer_builder().build_transactional(id).await?;
+    let mut consumer = client
+        .consumer_builder()
+        .group(format!("{source}-to-{target}"))
+        .isolation(IsolationLevel::ReadCommitted)
+        .offset_reset(OffsetReset::Earliest)
+        .auto_commit_interval(None)
+        .build();
     consumer.subscribe([source.as_str()])?;
     loop {
         let records = consumer.poll(Duration::from_secs(1)).await?;

@@ -11,7 +11,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::bail;
-use klamm_client::{AcknowledgeError, Client, ClientConfig, QueueConfig, QueueDelivery};
+use klamm_client::{AcknowledgeError, Client, QueueConfig, QueueDelivery};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -37,7 +37,7 @@ async fn main() -> anyhow::Result<()> {
     let [bootstrap, topic, group] = arguments.as_slice() else {
         bail!("usage: queue BOOTSTRAP TOPIC GROUP");
     };
-    let client = Client::connect(ClientConfig::new(bootstrap)).await?;
+    let client = Client::builder(bootstrap).connect().await?;
     let mut config = QueueConfig::new(group);
     // The jobs are slow, so leave waiting records to other workers.
     config.prefetch_records_max = 1;

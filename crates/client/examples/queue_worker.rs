@@ -6,12 +6,12 @@
 //!
 //! The manual's page "Writing applications" shows the same code. `queue.rs` runs slow jobs concurrently.
 
-use klamm_client::{Client, ClientConfig, QueueConfig};
+use klamm_client::{Client, QueueConfig};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let bootstrap = std::env::args().nth(1).ok_or("expected bootstrap servers")?;
-    let client = Client::connect(ClientConfig::new(bootstrap)).await?;
+    let client = Client::builder(bootstrap).connect().await?;
     let mut queue = client.queue_consumer(["jobs"], QueueConfig::new("workers"))?;
     loop {
         let job = match queue.receive().await {

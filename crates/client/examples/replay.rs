@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use klamm_client::{Client, ClientConfig, ConsumerConfig, Start, Timestamp};
+use klamm_client::{Client, Start, Timestamp};
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -19,8 +19,8 @@ async fn main() -> anyhow::Result<()> {
         bail!("usage: replay BOOTSTRAP TOPIC MILLISECONDS_SINCE_1970");
     };
     let since = Timestamp(since.parse().context("invalid timestamp")?);
-    let client = Client::connect(ClientConfig::new(bootstrap)).await?;
-    let mut consumer = client.consumer(ConsumerConfig::default());
+    let client = Client::builder(bootstrap).connect().await?;
+    let mut consumer = client.consumer_builder().build();
     consumer.assign_topic(topic, Start::Timestamp(since)).await?;
     let ends = consumer.end_offsets().await?;
     let mut count = 0;

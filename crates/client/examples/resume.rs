@@ -15,9 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use klamm_client::{
-    Assigned, Client, ClientConfig, ConsumerConfig, GroupConfig, Offset, OffsetReset, RebalanceListener, Start,
-};
+use klamm_client::{Assigned, Client, Offset, OffsetReset, RebalanceListener, Start};
 use parking_lot::Mutex;
 
 /// For each partition, the next offset and the number of records so far; one line each in the file.
@@ -86,12 +84,12 @@ async fn main() -> anyhow::Result<()> {
     };
     let path = PathBuf::from(path);
     let counts = Counts::load(&path)?;
-    let client = Client::connect(ClientConfig::new(bootstrap)).await?;
-    let mut consumer = client.consumer(ConsumerConfig {
-        offset_reset: OffsetReset::Earliest,
-        group: Some(GroupConfig::new(group)),
-        ..ConsumerConfig::default()
-    });
+    let client = Client::builder(bootstrap).connect().await?;
+    let mut consumer = client
+        .consumer_builder()
+        .group(group)
+        .offset_reset(OffsetReset::Earliest)
+        .build();
     consumer.on_rebalance(FromCounts(counts.clone()));
     consumer.subscribe([topic.as_str()])?;
     loop {

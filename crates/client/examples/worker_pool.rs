@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use klamm_client::{
-    Assigned, Client, ClientConfig, ConsumerConfig, GroupConfig, GroupProtocol, OffsetReset, RebalanceListener,
-    Revoked, TopicPartition,
+    Assigned, Client, ConsumerBuilder, GroupProtocol, OffsetReset, RebalanceListener, Revoked, TopicPartition,
 };
 use tokio::sync::watch;
 
@@ -45,13 +44,12 @@ impl RebalanceListener for Report {
 }
 
 async fn work(
-    client: Client,
-    config: ConsumerConfig,
+    builder: ConsumerBuilder,
     topic: String,
     worker: usize,
     mut stop: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
-    let mut consumer = client.consumer(config);
+    let mut consumer = builder.build();
     consumer.on_rebalance(Report { worker });
     consumer.subscribe([topic])?;
     loop {
@@ -86,27 +84,16 @@ async fn main() -> anyhow::Result<()> {
         Some("consumer") => GroupProtocol::Consumer,
         Some(other) => bail!("unknown group protocol: {other}"),
     };
-    let config = ConsumerConfig {
-        offset_reset: OffsetReset::Earliest,
-        group: Some(GroupConfig {
-            group_protocol,
-            auto_commit_interval: None,
-            ..GroupConfig::new(group)
-        }),
-        ..ConsumerConfig::default()
-    };
-    let client = Client::connect(ClientConfig::new(bootstrap)).await?;
+    let client = Client::builder(bootstrap).connect().await?;
+    let builder = client
+        .consumer_builder()
+        .group(group)
+        .group_protocol(group_protocol)
+        .offset_reset(OffsetReset::Earliest)
+        .auto_commit_interval(None);
     let (tell, stop) = watch::channel(false);
     let count: usize = workers.parse().context("invalid number of workers")?;
-    let work = |worker| {
-        tokio::spawn(work(
-            client.clone(),
-            config.clone(),
-            topic.clone(),
-            worker,
-            stop.clone(),
-        ))
-    };
+    let work = |worker| tokio::spawn(work(builder.clone(), topic.clone(), worker, stop.clone()));
     let workers: Vec<_> = (0..count).map(work).collect();
     tokio::signal::ctrl_c().await?;
     tell.send_replace(true);

@@ -1,6 +1,7 @@
 //! The client: settings, metadata, short requests and a clock, shared by producers, consumers and `Admin`.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
@@ -10,9 +11,12 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::admin::Admin;
+use crate::background;
+use crate::builder::ClientBuilder;
+pub use crate::config::ClientConfig;
 use crate::consumer::{Consumer, ConsumerConfig};
 use crate::error::{ConnectError, MetadataError, RequestError, SecurityError, code_from_wire};
-use crate::metadata::{Broker, Cluster, Keeper, LeaderHint, Topic};
+use crate::metadata::{Broker, Cluster, Interest, Keeper, LeaderHint, Topic};
 use crate::net::connector::Connector;
 use crate::net::race::{BROKER_PATIENCE, ask_in_turn};
 use crate::net::{Connection, Dialer, HostPort, Pool, address};
@@ -20,73 +24,18 @@ use crate::producer::{
     Producer, ProducerConfig, ProducerConfigError, TransactionError, TransactionalProducer, TransactionalProducerConfig,
 };
 use crate::security::Security;
-
-/// Settings of a [`Client`]. Start with [`ClientConfig::new`] and change what you need.
-///
-/// ```
-/// use std::time::Duration;
-/// use klamm_client::ClientConfig;
-///
-/// let config = ClientConfig {
-///     client_id: "billing".to_owned(),
-///     request_timeout: Duration::from_secs(5),
-///     ..ClientConfig::new("localhost:9092,localhost:9093")
-/// };
-/// assert_eq!(config.retry_backoff, Duration::from_millis(20));
-/// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClientConfig {
-    /// Brokers to contact first: `host:port`, separated by commas. The default port is 9092. One reachable broker is
-    /// enough, but with several the client can start while one is down.
-    pub bootstrap: String,
-    /// Identifies this program in the brokers' logs and quotas. Default `klamm`.
-    pub client_id: String,
-    /// How long to wait for a response before the connection is closed. Default 30 s. Lower values detect silent
-    /// brokers earlier, but make slow writes fail if replication takes longer.
-    pub request_timeout: Duration,
-    /// Time limit for a new connection: TCP connect and handshake. Default 5 s. The name lookup before them has its
-    /// own limit: the same time, but at least 10 s.
-    pub connect_timeout: Duration,
-    /// The pause before a retry. Default 20 ms, because a failed leader is usually replaced within 300 ms. Repeated
-    /// attempts to connect back off up to one second. A leader that was only just elected is retried sooner, at first
-    /// after 2 ms.
-    pub retry_backoff: Duration,
-    /// Time limit for an operation with all its retries: starting a client, looking up a topic, administration. Default
-    /// 60 s. Producing has a limit of its own, `delivery_timeout`.
-    pub api_timeout: Duration,
-    /// The cluster metadata is refreshed after this time even if nothing failed. Default 5 min.
-    pub metadata_max_age: Duration,
-    /// Whether looking up a missing topic may create it, if the cluster allows that (`auto.create.topics.enable`).
-    /// Default true, as in Kafka. With false, a mistyped name is an error.
-    pub auto_create_topics: bool,
-}
-
-impl ClientConfig {
-    /// The default settings, with these bootstrap servers.
-    pub fn new(bootstrap: impl Into<String>) -> ClientConfig {
-        ClientConfig {
-            bootstrap: bootstrap.into(),
-            client_id: "klamm".to_owned(),
-            request_timeout: Duration::from_secs(30),
-            connect_timeout: Duration::from_secs(5),
-            retry_backoff: Duration::from_millis(20),
-            api_timeout: Duration::from_secs(60),
-            metadata_max_age: Duration::from_secs(300),
-            auto_create_topics: true,
-        }
-    }
-}
+use crate::statistics::ClientStatistics;
 
 /// A client of one cluster. Cheap to clone: all clones share their connections and the cluster metadata.
 ///
 /// Needs a tokio runtime. Connections close when the last clone, producer and consumer are dropped.
 ///
 /// ```
-/// use klamm_client::{Client, ClientConfig};
+/// use klamm_client::Client;
 ///
 /// # tokio::runtime::Runtime::new()?.block_on(async {
 /// let cluster = klamm_testkit::Cluster::start().await?;
-/// let client = Client::connect(ClientConfig::new(cluster.bootstrap())).await?;
+/// let client = Client::builder(cluster.bootstrap()).connect().await?;
 /// let topic = client.topic("orders").await?;
 /// println!("{} has {} partitions", topic.name, topic.partitions.len());
 /// # cluster.stop().await;
@@ -97,12 +46,16 @@ impl ClientConfig {
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
+    /// This clone belongs to a task on the background runtime.
+    is_in_background: bool,
 }
 
 struct Inner {
     config: ClientConfig,
     bootstrap: Vec<HostPort>,
     pool: Pool,
+    /// A connection's tasks run on the runtime that opened it, so the background runtime has connections of its own.
+    background_pool: Pool,
     keeper: Arc<Keeper>,
     keeper_task: JoinHandle<()>,
     started: Instant,
@@ -139,9 +92,7 @@ impl Client {
     /// As for [`Client::connect`], and at once if a file can't be used, the brokers refuse the login, or one side does not
     /// accept the other's certificate.
     pub async fn connect_with(config: ClientConfig, security: Security) -> Result<Client, MetadataError> {
-        let client = Client::start_with(config, security)?;
-        client.known_cluster().await?;
-        Ok(client)
+        ClientBuilder::from(config).security(security).connect().await
     }
 
     /// Creates a client without waiting for the cluster. The first operations wait instead.
@@ -163,6 +114,15 @@ impl Client {
     /// # Panics
     /// Outside a tokio runtime.
     pub fn start_with(config: ClientConfig, security: Security) -> Result<Client, MetadataError> {
+        Client::start_pinned(config, security, true)
+    }
+
+    /// With `pins_cluster`, the client stays with the first cluster that answers.
+    pub(crate) fn start_pinned(
+        config: ClientConfig,
+        security: Security,
+        pins_cluster: bool,
+    ) -> Result<Client, MetadataError> {
         let bootstrap = address::parse_list(&config.bootstrap).map_err(MetadataError::BadBootstrap)?;
         let Some(first) = bootstrap.first() else {
             return Err(MetadataError::NoBootstrap);
@@ -176,8 +136,9 @@ impl Client {
             tls,
             login: login.map(Arc::new),
             connector: None,
+            history: Arc::default(),
         };
-        Ok(Client::start_dialling(config, bootstrap, dialer))
+        Ok(Client::start_dialling(config, bootstrap, dialer, pins_cluster))
     }
 
     /// Like [`Client::start`], over connections that the caller makes.
@@ -193,25 +154,33 @@ impl Client {
             tls: None,
             login: None,
             connector: Some(connector),
+            history: Arc::default(),
         };
-        Ok(Client::start_dialling(config, bootstrap, dialer))
+        Ok(Client::start_dialling(config, bootstrap, dialer, false))
     }
 
-    fn start_dialling(config: ClientConfig, bootstrap: Vec<HostPort>, dialer: Dialer) -> Client {
-        let keeper = Keeper::new(config.clone(), bootstrap.clone(), Pool::new(dialer.clone()));
+    fn start_dialling(config: ClientConfig, bootstrap: Vec<HostPort>, dialer: Dialer, pins_cluster: bool) -> Client {
+        let keeper = Keeper::new(
+            config.clone(),
+            bootstrap.clone(),
+            Pool::new(dialer.clone()),
+            pins_cluster,
+        );
         let keeper = Arc::new(keeper);
-        let kept = Arc::clone(&keeper);
-        let keeper_task = tokio::spawn(async move { kept.run().await });
-        let pool = Pool::new(dialer);
+        let keeper_task = tokio::spawn(Arc::clone(&keeper).run());
         let inner = Inner {
             config,
             bootstrap,
-            pool,
+            pool: Pool::new(dialer.clone()),
+            background_pool: Pool::new(dialer),
             keeper,
             keeper_task,
             started: Instant::now(),
         };
-        Client { inner: Arc::new(inner) }
+        Client {
+            inner: Arc::new(inner),
+            is_in_background: false,
+        }
     }
 
     /// Creates a producer.
@@ -252,10 +221,10 @@ impl Client {
     /// ```
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
-    /// use klamm_client::{ConsumerConfig, Start};
+    /// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
+    /// use klamm_client::Start;
     ///
-    /// let mut consumer = client.consumer_in_rack(ConsumerConfig::default(), "zone-b");
+    /// let mut consumer = client.consumer_builder().rack("zone-b").build();
     /// consumer.assign_topic("orders", Start::Earliest).await?;
     /// # cluster.stop().await;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -278,7 +247,16 @@ impl Client {
         &self.inner.config
     }
 
-    /// The cluster metadata as last received. It contains only topics that were looked up.
+    /// Counters since the client was created, which include its producers and consumers.
+    pub fn statistics(&self) -> ClientStatistics {
+        let history = &self.dialer().history;
+        ClientStatistics {
+            connections_opened: history.connections.load(Ordering::Relaxed),
+            connection_failures: history.failures.load(Ordering::Relaxed),
+        }
+    }
+
+    /// The cluster metadata as last received. It contains only the topics that were looked up or are in use.
     pub fn cluster(&self) -> Arc<Cluster> {
         self.inner.keeper.cluster()
     }
@@ -306,8 +284,17 @@ impl Client {
     /// # Errors
     /// As for [`Client::topic`].
     pub async fn topic_within(&self, name: &str, timeout: Duration) -> Result<Arc<Topic>, MetadataError> {
-        self.inner.keeper.want(name);
+        let topic = self.wait_for_topic(name, timeout).await?;
+        self.inner.keeper.pin(name);
+        Ok(topic)
+    }
+
+    /// Like [`Client::topic_within`], for a caller with an [`Interest`] of its own.
+    pub(crate) async fn wait_for_topic(&self, name: &str, timeout: Duration) -> Result<Arc<Topic>, MetadataError> {
+        let mut interest = self.interest();
+        interest.add_or_create(&Arc::from(name));
         let found = self.inner.keeper.wait_for(timeout, |cluster| {
+            self.inner.keeper.allow_creation(name);
             let topic = cluster.topics.get(name)?;
             match topic.error {
                 None => Some(Ok(Arc::clone(topic))),
@@ -338,8 +325,34 @@ impl Client {
         Ok(self.cluster())
     }
 
-    pub(crate) fn want_topic(&self, name: &str) {
-        self.inner.keeper.want(name);
+    pub(crate) fn interest(&self) -> Interest {
+        Interest::new(Arc::clone(&self.inner.keeper))
+    }
+
+    /// Lets the next metadata request create a missing topic in which the caller has an [`Interest`].
+    pub(crate) fn allow_creation(&self, topic: &str) {
+        self.inner.keeper.allow_creation(topic);
+    }
+
+    /// A clone for a task that must not depend on the program's threads. [`Client::spawn`] starts that task.
+    pub(crate) fn in_background(&self) -> Client {
+        // A connector may start the broker's side of a connection, which belongs on the caller's runtime.
+        let is_in_background = self.dialer().connector.is_none() && background::runtime().is_some();
+        Client {
+            is_in_background,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn is_in_background(&self) -> bool {
+        self.is_in_background
+    }
+
+    pub(crate) fn spawn<T: Send + 'static>(&self, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+        match self.is_in_background.then(background::runtime).flatten() {
+            Some(runtime) => runtime.spawn(task),
+            None => tokio::spawn(task),
+        }
     }
 
     /// Applies leader hints from a response. Returns the cluster metadata after that, or `None` if there are no hints.
@@ -385,7 +398,12 @@ impl Client {
         &'a self,
         address: &'a HostPort,
     ) -> BoxFuture<'a, Result<Connection, RequestError>> {
-        Box::pin(async move { self.inner.pool.get(address).await.map_err(RequestError::Connect) })
+        let pool = if self.is_in_background {
+            &self.inner.background_pool
+        } else {
+            &self.inner.pool
+        };
+        Box::pin(async move { pool.get(address).await.map_err(RequestError::Connect) })
     }
 
     /// The addresses of all known brokers, then those of the bootstrap list.

@@ -1,5 +1,7 @@
 //! The ids of a span, and their format in requests: W3C Trace Context, the header `traceparent`.
 
+use klamm_types::TraceContext;
+
 /// The ids of a span and its trace. Only sampled spans have them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Context {
@@ -7,12 +9,9 @@ pub struct Context {
     pub(crate) span: u64,
 }
 
-/// The flag of sampled traces.
-const SAMPLED: u8 = 1;
-
 impl Context {
     /// The name of the header and of the gRPC metadata field.
-    pub const HEADER: &'static str = "traceparent";
+    pub const HEADER: &'static str = TraceContext::HEADER;
 
     /// Starts a new trace with its first span.
     pub(crate) fn new_trace() -> Context {
@@ -32,26 +31,21 @@ impl Context {
     }
 
     pub fn to_header(self) -> String {
-        format!("00-{:032x}-{:016x}-{SAMPLED:02x}", self.trace, self.span)
+        let context = TraceContext {
+            trace_id: self.trace,
+            span_id: self.span,
+            is_sampled: true,
+        };
+        context.to_string()
     }
 
     /// `None` if the header is malformed or the trace is not sampled.
     pub fn from_header(text: &str) -> Option<Context> {
-        let mut parts = text.split('-');
-        let (version, trace, span, flags) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
-        if version.len() != 2 || version == "ff" || trace.len() != 32 || span.len() != 16 || flags.len() != 2 {
-            return None;
-        }
-        // The integer parser below would also accept signs.
-        if !text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit()) {
-            return None;
-        }
-        let context = Context {
-            trace: u128::from_str_radix(trace, 16).ok()?,
-            span: u64::from_str_radix(span, 16).ok()?,
-        };
-        let sampled = u8::from_str_radix(flags, 16).ok()? & SAMPLED != 0;
-        (sampled && context.trace != 0 && context.span != 0).then_some(context)
+        let context = TraceContext::parse(text).filter(|context| context.is_sampled)?;
+        Some(Context {
+            trace: context.trace_id,
+            span: context.span_id,
+        })
     }
 }
 

@@ -13,6 +13,7 @@ mod replicas;
 mod time;
 mod token_bucket;
 mod topic_name;
+mod trace_context;
 
 pub use causes::{causes, chain};
 pub use epochs::{EpochStart, EpochStarts};
@@ -28,6 +29,7 @@ pub use replicas::short_of_replicas;
 pub use time::{Moment, Timestamp};
 pub use token_bucket::TokenBucket;
 pub use topic_name::{TopicNameError, names_collide, validate_topic_name};
+pub use trace_context::TraceContext;
 
 /// What an acknowledgement guarantees for a topic: `klamm.durability`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -300,7 +300,7 @@ impl Admin {
     /// ```
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
+    /// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
     /// let apis = client.admin().api_versions(klamm_client::NodeId(1)).await?;
     /// for api in &apis {
     ///     println!("{}: {} to {}", api.name.unwrap_or("unknown"), api.min, api.max);

@@ -68,7 +68,7 @@ impl Admin {
     /// ```
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
+    /// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
     /// for feature in client.admin().describe_features().await? {
     ///     println!("{}: {:?}", feature.name, feature.finalized_level);
     /// }
@@ -113,7 +113,7 @@ impl Admin {
     ///
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
+    /// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
     /// let features = client.admin().describe_features().await?;
     /// let feature = features.iter().find(|feature| feature.name == "klamm.metadata.level");
     /// if let Some(highest) = feature.and_then(|feature| feature.max_level) {

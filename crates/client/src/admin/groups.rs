@@ -141,15 +141,11 @@ impl Admin {
     /// ```
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
+    /// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
     /// # let order = klamm_client::ProducerRecord::to("orders").header("unit", "kg").value("7");
-    /// # client.producer(klamm_client::ProducerConfig::default())?.send(order).await?.await?;
-    /// # let config = klamm_client::ConsumerConfig {
-    /// #     group: Some(klamm_client::GroupConfig::new("billing")),
-    /// #     offset_reset: klamm_client::OffsetReset::Earliest,
-    /// #     ..klamm_client::ConsumerConfig::default()
-    /// # };
-    /// # let mut consumer = client.consumer(config);
+    /// # client.producer_builder().build()?.send(order).await?.await?;
+    /// # let builder = client.consumer_builder().group("billing").offset_reset(klamm_client::OffsetReset::Earliest);
+    /// # let mut consumer = builder.build();
     /// # consumer.subscribe(["orders"])?;
     /// # while consumer.poll(std::time::Duration::from_secs(1)).await?.is_empty() {}
     /// # consumer.commit().await?;
@@ -212,15 +208,11 @@ impl Admin {
     /// ```
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
+    /// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
     /// # let order = klamm_client::ProducerRecord::to("orders").header("unit", "kg").value("7");
-    /// # client.producer(klamm_client::ProducerConfig::default())?.send(order).await?.await?;
-    /// # let config = klamm_client::ConsumerConfig {
-    /// #     group: Some(klamm_client::GroupConfig::new("billing")),
-    /// #     offset_reset: klamm_client::OffsetReset::Earliest,
-    /// #     ..klamm_client::ConsumerConfig::default()
-    /// # };
-    /// # let mut consumer = client.consumer(config);
+    /// # client.producer_builder().build()?.send(order).await?.await?;
+    /// # let builder = client.consumer_builder().group("billing").offset_reset(klamm_client::OffsetReset::Earliest);
+    /// # let mut consumer = builder.build();
     /// # consumer.subscribe(["orders"])?;
     /// # while consumer.poll(std::time::Duration::from_secs(1)).await?.is_empty() {}
     /// # consumer.commit().await?;

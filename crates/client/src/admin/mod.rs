@@ -113,12 +113,12 @@ enum Kind {
 /// Administration of a cluster, through a [`Client`].
 ///
 /// ```
-/// use klamm_client::{Client, ClientConfig};
+/// use klamm_client::Client;
 /// use klamm_client::admin::NewTopic;
 ///
 /// # tokio::runtime::Runtime::new()?.block_on(async {
 /// let cluster = klamm_testkit::Cluster::start().await?;
-/// let client = Client::connect(ClientConfig::new(cluster.bootstrap())).await?;
+/// let client = Client::builder(cluster.bootstrap()).connect().await?;
 /// let created = client.admin().create_topic(NewTopic::new("orders").partitions(6)).await?;
 /// println!("{} partitions", created.partitions);
 /// # cluster.stop().await;

@@ -153,7 +153,7 @@ impl Admin {
     ///
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
+    /// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
     /// let admin = client.admin();
     /// let preview = admin.preview_plan(&PlanGoal::Balance, PlanRate::Default).await?;
     /// println!("{} moves, {} bytes", preview.moves_total, preview.bytes_total);

@@ -77,11 +77,11 @@ impl Admin {
     ///
     /// ```
     /// use klamm_client::admin::QuotaEntity;
-    /// use klamm_client::{Client, ClientConfig};
+    /// use klamm_client::Client;
     ///
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// let cluster = klamm_testkit::Cluster::start().await?;
-    /// let admin = Client::connect(ClientConfig::new(cluster.bootstrap())).await?.admin();
+    /// let admin = Client::builder(cluster.bootstrap()).connect().await?.admin();
     /// let alice = QuotaEntity { user: Some("alice".into()), ..QuotaEntity::default() };
     /// admin.alter_quotas(&alice, &[("producer_byte_rate", Some(1e6))]).await?;
     /// assert_eq!(admin.describe_quotas().await?[0].entity, alice);

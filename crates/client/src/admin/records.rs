@@ -24,11 +24,11 @@ impl Admin {
     ///
     /// ```
     /// use klamm_client::admin::{DeleteBefore, NewTopic};
-    /// use klamm_client::{Client, ClientConfig, PartitionId};
+    /// use klamm_client::{Client, PartitionId};
     ///
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// let cluster = klamm_testkit::Cluster::start().await?;
-    /// let admin = Client::connect(ClientConfig::new(cluster.bootstrap())).await?.admin();
+    /// let admin = Client::builder(cluster.bootstrap()).connect().await?.admin();
     /// admin.create_topic(NewTopic::new("orders").partitions(1)).await?;
     /// let low_watermark = admin.delete_records("orders", PartitionId(0), DeleteBefore::End).await?;
     /// println!("orders-0 begins at {low_watermark}");

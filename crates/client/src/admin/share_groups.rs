@@ -126,7 +126,7 @@ impl Admin {
     /// ```
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
+    /// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
     /// # client.admin().create_topic(klamm_client::admin::NewTopic::new("jobs")).await?;
     /// use klamm_client::{Offset, TopicPartition};
     ///

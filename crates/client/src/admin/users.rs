@@ -105,11 +105,11 @@ impl Admin {
     /// The password itself is not sent, but what is sent is enough to log in, so use TLS.
     ///
     /// ```
-    /// use klamm_client::{Client, ClientConfig, Secret};
+    /// use klamm_client::{Client, Secret};
     ///
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// let cluster = klamm_testkit::Cluster::start().await?;
-    /// let admin = Client::connect(ClientConfig::new(cluster.bootstrap())).await?.admin();
+    /// let admin = Client::builder(cluster.bootstrap()).connect().await?.admin();
     /// admin.set_password("alice", &Secret::new("a long password")).await?;
     /// assert!(admin.has_user("alice").await?);
     /// # cluster.stop().await;

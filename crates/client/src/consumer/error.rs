@@ -89,7 +89,8 @@ pub enum ConsumeError {
     /// This consumer is not a member of its group. Every call returns this error until the program subscribes again.
     #[error("group membership failed")]
     Group(#[source] GroupError),
-    /// A topic could not be looked up.
+    /// A topic could not be looked up, or the cluster refuses a subscribed topic. The other topics are still read, and a
+    /// refusal is reported again after `api_timeout`. The cause is `Closed` if the consumer's runtime has shut down.
     #[error("looking up a topic to read")]
     Topic(#[source] Arc<MetadataError>),
 }

@@ -2,6 +2,7 @@
 //! them out, and `reader` returns the records. The program assigns the partitions, or `group` does, for consumers that
 //! share them.
 
+mod builder;
 mod config;
 mod core;
 mod error;
@@ -9,26 +10,29 @@ pub(crate) mod group;
 mod offsets;
 mod once;
 mod reader;
+mod receiving;
 mod record;
 mod requests;
 mod task;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_types::{HighWatermark, LogStartOffset, Offset, PartitionId};
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
 
 use self::core::{Core, CoreConfig};
-use self::group::{Group, Polling};
+use self::group::Group;
 use self::offsets::LogEnd;
-use self::reader::{Reader, Room, collect};
+use self::reader::Reader;
 use self::requests::ExchangeConfig;
 use self::task::{Shared, Task};
 use crate::client::Client;
+use crate::metadata::Interest;
+use crate::statistics::{ConsumerStatistics, PartitionStatistics};
 
+pub use self::builder::ConsumerBuilder;
 pub use self::config::{ConsumerConfig, GroupConfig, GroupProtocol, IsolationLevel, OffsetReset, Start};
 pub use self::error::{CommitError, ConsumeError, GroupError, Obstacle};
 pub use self::group::{
@@ -43,7 +47,7 @@ const OVERDUE_AFTER: Duration = Duration::from_millis(200);
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// Reads records from its assigned partitions, chosen by the program or by a consumer group. Created by
-/// [`Client::consumer`].
+/// [`Client::consumer_builder`] or [`Client::consumer`].
 ///
 /// The consumer prefetches in the background, up to `buffer_memory`. [`poll`](Consumer::poll) returns prefetched
 /// records: those of one partition in offset order, each once. A partition's position is the offset after the last
@@ -52,14 +56,14 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 ///
 /// ```
 /// use std::time::Duration;
-/// use klamm_client::{Client, ClientConfig, ConsumerConfig, Start};
+/// use klamm_client::{Client, Start};
 ///
 /// # tokio::runtime::Runtime::new()?.block_on(async {
 /// let cluster = klamm_testkit::Cluster::start().await?;
-/// let client = Client::connect(ClientConfig::new(cluster.bootstrap())).await?;
+/// let client = Client::builder(cluster.bootstrap()).connect().await?;
 /// # let order = klamm_client::ProducerRecord::to("orders").header("unit", "kg").value("7");
-/// # client.producer(klamm_client::ProducerConfig::default())?.send(order).await?.await?;
-/// let mut consumer = client.consumer(ConsumerConfig::default());
+/// # client.producer_builder().build()?.send(order).await?.await?;
+/// let mut consumer = client.consumer_builder().build();
 /// consumer.assign_topic("orders", Start::Earliest).await?;
 /// let ends = consumer.end_offsets().await?;
 /// while !consumer.has_reached(&ends) {
@@ -77,6 +81,10 @@ pub struct Consumer {
     config: ConsumerConfig,
     shared: Arc<Shared>,
     reader: Reader,
+    /// The records that the current call is about to return.
+    collected: Vec<ConsumerRecord>,
+    /// In the topics that the program has assigned.
+    interest: Interest,
     group: Option<Group>,
     task: JoinHandle<()>,
 }
@@ -116,6 +124,8 @@ impl Consumer {
         let reader = Reader::new(config.decompressed_bytes_max);
         let group = config.group.clone().map(|group| Group::start(&client, group, &shared));
         Consumer {
+            collected: Vec::new(),
+            interest: client.interest(),
             client,
             config,
             shared,
@@ -131,13 +141,13 @@ impl Consumer {
     /// ```
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
+    /// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
     /// # let order = klamm_client::ProducerRecord::to("orders").header("unit", "kg").value("7");
-    /// # client.producer(klamm_client::ProducerConfig::default())?.send(order).await?.await?;
+    /// # client.producer_builder().build()?.send(order).await?.await?;
     /// # client.admin().create_topic(klamm_client::admin::NewTopic::new("returns").partitions(2)).await?;
-    /// use klamm_client::{ConsumerConfig, Offset, Start, TopicPartition};
+    /// use klamm_client::{Offset, Start, TopicPartition};
     ///
-    /// let mut consumer = client.consumer(ConsumerConfig::default());
+    /// let mut consumer = client.consumer_builder().build();
     /// consumer.assign([
     ///     (TopicPartition::new("orders", 0), Start::Earliest),
     ///     (TopicPartition::new("returns", 1), Start::Offset(Offset(0))),
@@ -151,10 +161,15 @@ impl Consumer {
     /// ```
     pub fn assign(&mut self, partitions: impl IntoIterator<Item = (TopicPartition, Start)>) {
         let partitions: Vec<_> = partitions.into_iter().collect();
+        let mut has_new_topic = false;
         for (partition, _) in &partitions {
-            self.client.want_topic(&partition.topic);
+            has_new_topic |= self.interest.add_or_create(&partition.topic);
         }
         self.shared.core().assign(partitions);
+        if has_new_topic {
+            let assigned: BTreeSet<_> = self.assignment().into_iter().map(|partition| partition.topic).collect();
+            self.interest.retain(|topic| assigned.contains(topic));
+        }
         self.shared.wake.notify_one();
     }
 
@@ -165,7 +180,7 @@ impl Consumer {
     pub async fn assign_topic(&mut self, topic: &str, start: Start) -> Result<usize, ConsumeError> {
         let found = self
             .client
-            .topic(topic)
+            .wait_for_topic(topic, self.client.config().api_timeout)
             .await
             .map_err(|cause| ConsumeError::Topic(Arc::new(cause)))?;
         let partition = |id: PartitionId| TopicPartition {
@@ -194,10 +209,10 @@ impl Consumer {
     /// ```
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
+    /// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
     /// # let order = klamm_client::ProducerRecord::to("orders").header("unit", "kg").value("7");
-    /// # client.producer(klamm_client::ProducerConfig::default())?.send(order).await?.await?;
-    /// # let mut consumer = client.consumer(klamm_client::ConsumerConfig::default());
+    /// # client.producer_builder().build()?.send(order).await?.await?;
+    /// # let mut consumer = client.consumer_builder().build();
     /// # consumer.assign_topic("orders", klamm_client::Start::Earliest).await?;
     /// use std::time::Duration;
     /// use klamm_client::{ConsumeError, Start};
@@ -226,10 +241,10 @@ impl Consumer {
     /// ```
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
+    /// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
     /// # let order = klamm_client::ProducerRecord::to("orders").header("unit", "kg").value("7");
-    /// # client.producer(klamm_client::ProducerConfig::default())?.send(order).await?.await?;
-    /// # let mut consumer = client.consumer(klamm_client::ConsumerConfig::default());
+    /// # client.producer_builder().build()?.send(order).await?.await?;
+    /// # let mut consumer = client.consumer_builder().build();
     /// # consumer.assign_topic("orders", klamm_client::Start::Earliest).await?;
     /// let behind = |partition: &klamm_client::TopicPartition| consumer.lag(partition).is_some_and(|lag| lag > 10_000);
     /// if let Some(partition) = consumer.assignment().into_iter().find(behind) {
@@ -311,6 +326,34 @@ impl Consumer {
         self.shared.core().lag(partition)
     }
 
+    /// Counters since the consumer was created, and the state of each assigned partition.
+    pub fn statistics(&self) -> ConsumerStatistics {
+        let assignments = self.group.as_ref().map_or(0, Group::assignments);
+        let core = self.shared.core();
+        let describe = |key: TopicPartition| {
+            let (position, high_watermark, lag) = (core.position(&key), core.high_watermark(&key), core.lag(&key));
+            (
+                key,
+                PartitionStatistics {
+                    position,
+                    high_watermark,
+                    lag,
+                },
+            )
+        };
+        ConsumerStatistics {
+            records: self.reader.records_returned,
+            bytes: self.reader.bytes_returned,
+            buffered_bytes: core.buffered_bytes(),
+            assignments,
+            partitions: core.assignment().into_iter().map(describe).collect(),
+        }
+    }
+
+    pub(crate) fn store_offsets_manually(&mut self) {
+        self.shared.core().stores_manually = true;
+    }
+
     /// Asks the leaders for the current end offset of each assigned partition: the offset of its next readable record.
     /// With [`IsolationLevel::ReadCommitted`](crate::IsolationLevel), this is the offset of the first open transaction,
     /// if there is one.
@@ -344,96 +387,5 @@ impl Consumer {
             !core.is_assigned(partition) || core.position(partition).is_some_and(|position| position >= *end)
         };
         ends.iter().all(reached)
-    }
-
-    /// Returns the next records, at most `poll_records_max`. Waits up to `timeout` for the first one. The result is
-    /// empty on timeout. It can also be empty earlier, when a position became known or moved past something that is not
-    /// returned, such as a transaction marker.
-    ///
-    /// Positions move only when `poll` returns, so cancelling it loses no records.
-    ///
-    /// ```
-    /// # tokio::runtime::Runtime::new()?.block_on(async {
-    /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
-    /// # let order = klamm_client::ProducerRecord::to("orders").header("unit", "kg").value("7");
-    /// # client.producer(klamm_client::ProducerConfig::default())?.send(order).await?.await?;
-    /// # let mut consumer = client.consumer(klamm_client::ConsumerConfig::default());
-    /// # consumer.assign_topic("orders", klamm_client::Start::Earliest).await?;
-    /// use std::time::Duration;
-    ///
-    /// for record in consumer.poll(Duration::from_millis(500)).await? {
-    ///     for header in &record.headers {
-    ///         println!("{}: {:?}", header.key_text(), header.value);
-    ///     }
-    /// }
-    /// # cluster.stop().await;
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// # })?;
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    ///
-    /// # Errors
-    /// A partition cannot be read; see [`ConsumeError`]. Errors are reported before records. An error that stops a
-    /// partition is returned by every call until the program seeks, pauses or unassigns that partition.
-    pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>, ConsumeError> {
-        let deadline = Instant::now().checked_add(timeout);
-        // Without this, a loop that always finds records would never yield its thread.
-        tokio::task::coop::consume_budget().await;
-        let _polling = self.polling();
-        loop {
-            self.take_turns().await?;
-            if let Some(records) = self.collect(self.config.poll_records_max.max(1))? {
-                return Ok(records);
-            }
-            if !self.wait(deadline).await {
-                return Ok(Vec::new());
-            }
-        }
-    }
-
-    /// Waits for the next record without a timeout. For many records, [`poll`](Consumer::poll) is faster; both may be
-    /// used on the same consumer.
-    ///
-    /// # Errors
-    /// See [`Consumer::poll`].
-    pub async fn recv(&mut self) -> Result<ConsumerRecord, ConsumeError> {
-        tokio::task::coop::consume_budget().await;
-        let _polling = self.polling();
-        loop {
-            self.take_turns().await?;
-            if let Some(record) = self.collect(1)?.and_then(|mut records| records.pop()) {
-                return Ok(record);
-            }
-            self.wait(None).await;
-        }
-    }
-
-    fn polling(&self) -> Option<Polling> {
-        self.group.as_ref().map(Group::polling)
-    }
-
-    /// Waits until there is something to return; false on timeout.
-    async fn wait(&self, deadline: Option<Instant>) -> bool {
-        let ready = self.shared.ready.notified();
-        match deadline {
-            Some(deadline) => tokio::time::timeout_at(deadline, ready).await.is_ok(),
-            None => {
-                ready.await;
-                true
-            }
-        }
-    }
-
-    /// Collects what is ready; `None` if nothing happened. Does not wait, so it cannot be cancelled halfway.
-    fn collect(&mut self, records_max: usize) -> Result<Option<Vec<ConsumerRecord>>, ConsumeError> {
-        let room = Room {
-            records_max,
-            bytes_max: self.config.fetch_bytes_max.max(1),
-        };
-        let reader = &mut self.reader;
-        collect(self.client.now(), &self.shared, room, |lease, room, records| {
-            reader.read(lease, room, records)
-        })
     }
 }

@@ -42,9 +42,9 @@ impl Client {
     /// ```
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
+    /// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
     /// # let order = klamm_client::ProducerRecord::to("orders").partition(0).value("7");
-    /// # client.producer(klamm_client::ProducerConfig::default())?.send(order).await?.await?;
+    /// # client.producer_builder().build()?.send(order).await?.await?;
     /// use klamm_client::{ConsumerConfig, Offset, TopicPartition};
     ///
     /// let partition = TopicPartition::new("orders", 0);

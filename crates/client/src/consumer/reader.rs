@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use klamm_record::{BatchError, CheckRules, Records};
 use klamm_types::{Moment, Offset};
+use parking_lot::MutexGuard;
 
 use super::core::Lease;
 use super::error::ConsumeError;
@@ -19,6 +20,8 @@ pub(super) struct Reader {
     decompressed_bytes_max: usize,
     open: Option<Open>,
     batch_bytes: usize,
+    pub records_returned: u64,
+    pub bytes_returned: u64,
 }
 
 /// A partly returned batch.
@@ -45,6 +48,8 @@ impl Reader {
             decompressed_bytes_max,
             open: None,
             batch_bytes: 0,
+            records_returned: 0,
+            bytes_returned: 0,
         }
     }
 
@@ -144,7 +149,7 @@ fn size(record: &ConsumerRecord) -> usize {
     length(&record.key) + length(&record.value) + headers
 }
 
-/// Limits for one call of [`collect`].
+/// Limits for one call of [`Reader::collect`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Room {
     pub records_max: usize,
@@ -152,47 +157,46 @@ pub(super) struct Room {
     pub bytes_max: usize,
 }
 
-/// Collects the records that are ready; `None` if nothing happened. `read` appends at most the given number of records
-/// from a batch.
-pub(super) fn collect(
-    now: Moment,
-    shared: &Shared,
-    room: Room,
-    mut read: impl FnMut(&Lease, usize, &mut Vec<ConsumerRecord>) -> Result<Read, BatchError>,
-) -> Result<Option<Vec<ConsumerRecord>>, ConsumeError> {
-    if let Some(failure) = shared.core().failure(now) {
-        shared.wake.notify_one();
-        return Err(failure);
-    }
-    let (mut records, mut bytes) = (Vec::new(), 0);
-    while records.len() < room.records_max && bytes < room.bytes_max {
-        let Some(lease) = shared.core().lease() else { break };
-        let kept = records.len();
-        match read(&lease, room.records_max - kept, &mut records) {
-            Ok(read) => {
-                if shared.core().hand_out(&lease, read.position) {
-                    bytes += read.bytes;
-                } else {
-                    // The position has not moved, so these records will be fetched again.
-                    records.truncate(kept);
-                }
-            }
-            // The next call finds the error again and reports it.
-            Err(_) if !records.is_empty() => break,
-            Err(cause) => {
-                if let Some(failure) = shared.core().damaged(now, &lease, cause) {
-                    shared.wake.notify_one();
-                    return Err(failure);
+impl Reader {
+    /// Appends the records that are ready to the empty `records`. Returns false if there are none, and no position has
+    /// moved. Does not wait, so it cannot be cancelled halfway.
+    pub fn collect(
+        &mut self,
+        now: Moment,
+        shared: &Shared,
+        room: Room,
+        records: &mut Vec<ConsumerRecord>,
+    ) -> Result<bool, ConsumeError> {
+        let mut core = shared.core();
+        if let Some(failure) = core.failure(now) {
+            shared.wake.notify_one();
+            return Err(failure);
+        }
+        let mut bytes = 0;
+        while records.len() < room.records_max && bytes < room.bytes_max {
+            let Some(lease) = core.lease() else { break };
+            let kept = records.len();
+            match MutexGuard::unlocked(&mut core, || self.read(&lease, room.records_max - kept, records)) {
+                Ok(read) if core.hand_out(&lease, read.position) => bytes += read.bytes,
+                // The position has not moved, so these records will be fetched again.
+                Ok(_) => records.truncate(kept),
+                // The next call finds the error again and reports it.
+                Err(_) if !records.is_empty() => break,
+                Err(cause) => {
+                    if let Some(failure) = core.damaged(now, &lease, cause) {
+                        shared.wake.notify_one();
+                        return Err(failure);
+                    }
                 }
             }
         }
+        if core.take_room() {
+            shared.wake.notify_one();
+        }
+        self.records_returned += records.len() as u64;
+        self.bytes_returned += bytes as u64;
+        Ok(core.take_moved() || !records.is_empty())
     }
-    let moved = shared.core().take_moved();
-    if records.is_empty() && !moved {
-        return Ok(None);
-    }
-    shared.wake.notify_one();
-    Ok(Some(records))
 }
 
 #[cfg(test)]

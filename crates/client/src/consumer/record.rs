@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_record::{Header, TimestampType};
-use klamm_types::{LeaderEpoch, Offset, PartitionId, Timestamp};
+use klamm_types::{LeaderEpoch, Offset, PartitionId, Timestamp, TraceContext};
 
 /// A record read from a partition.
 ///
@@ -27,6 +27,25 @@ pub struct ConsumerRecord {
     pub headers: Vec<Header>,
     /// The leader epoch in which the record was written.
     pub leader_epoch: LeaderEpoch,
+}
+
+impl ConsumerRecord {
+    pub fn topic_partition(&self) -> TopicPartition {
+        TopicPartition {
+            topic: Arc::clone(&self.topic),
+            partition: self.partition,
+        }
+    }
+
+    /// The value of the last header with this name; `None` if there is no such header, or its value is null.
+    pub fn header(&self, name: &str) -> Option<&Bytes> {
+        self.headers.iter().rfind(|header| header.key == name)?.value.as_ref()
+    }
+
+    /// The producer's span, from a valid `traceparent` header.
+    pub fn trace_context(&self) -> Option<TraceContext> {
+        TraceContext::parse(str::from_utf8(self.header(TraceContext::HEADER)?).ok()?)
+    }
 }
 
 /// A partition, identified by topic name and partition number.

@@ -5,9 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use futures_util::stream::FuturesUnordered;
+use futures_util::task::AtomicWaker;
 use futures_util::{FutureExt, StreamExt};
 use klamm_types::{Moment, NodeId};
 use parking_lot::{Mutex, MutexGuard};
@@ -26,7 +28,9 @@ pub(super) struct Shared {
     /// Wakes the task: the core may have something to do.
     pub wake: Notify,
     /// Wakes the program: there are records, an error or a changed position.
-    pub ready: Notify,
+    pub ready: AtomicWaker,
+    /// The task has ended along with its runtime.
+    pub has_ended: AtomicBool,
 }
 
 impl Shared {
@@ -34,7 +38,8 @@ impl Shared {
         Shared {
             core: Mutex::new(core),
             wake: Notify::new(),
-            ready: Notify::new(),
+            ready: AtomicWaker::new(),
+            has_ended: AtomicBool::new(false),
         }
     }
 
@@ -67,6 +72,13 @@ pub(super) struct Task {
     fetches: BTreeMap<u64, AbortHandle>,
     running: FuturesUnordered<BoxFuture<'static, Happened>>,
     events: Vec<Event>,
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.shared.has_ended.store(true, Ordering::Release);
+        self.shared.ready.wake();
+    }
 }
 
 impl Task {
@@ -107,7 +119,7 @@ impl Task {
             (core.poll(now, &mut effects), core.has_news(now))
         };
         if news {
-            self.shared.ready.notify_one();
+            self.shared.ready.wake();
         }
         for effect in effects {
             self.perform(effect);

@@ -22,8 +22,8 @@ use super::retry::{Failure, RetryConfig};
 use crate::admin::{AdminError, NewTopic};
 use crate::client::Client;
 use crate::consumer::{
-    Assigned, CommittedOffset, Consumer, ConsumerConfig, ConsumerRecord, GroupError, PendingCommit, RebalanceListener,
-    Revoked, TopicPartition,
+    Assigned, CommittedOffset, ConsumeError, Consumer, ConsumerConfig, ConsumerRecord, GroupError, PendingCommit,
+    RebalanceListener, Revoked, Start, TopicPartition,
 };
 use crate::producer::{ProduceError, Producer, ProducerConfig, SendError};
 
@@ -55,17 +55,13 @@ const TOPIC_MESSAGE_BYTES: &str = "67108864";
 ///   as long as the function awaits and does not block the thread.
 ///
 /// ```no_run
-/// use klamm_client::{Client, ClientConfig, ConsumerConfig, Failure, GroupConfig, OffsetReset, RetryConfig};
+/// use klamm_client::{Client, Failure, OffsetReset, RetryConfig};
 ///
 /// # async fn charge(order: &str) -> Result<(), std::io::Error> { Ok(()) }
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// let client = Client::connect(ClientConfig::new("localhost:9092")).await?;
-/// let config = ConsumerConfig {
-///     group: Some(GroupConfig::new("billing")),
-///     offset_reset: OffsetReset::Earliest,
-///     ..ConsumerConfig::default()
-/// };
-/// let consumer = client.retrying_consumer(["orders"], config, RetryConfig::default()).await?;
+/// let client = Client::builder("localhost:9092").connect().await?;
+/// let builder = client.consumer_builder().group("billing").offset_reset(OffsetReset::Earliest);
+/// let consumer = builder.build_retrying(["orders"], RetryConfig::default()).await?;
 /// let stop = async { tokio::signal::ctrl_c().await.unwrap_or_default() };
 /// consumer.run(stop, |record| async move {
 ///     let order = str::from_utf8(record.value.as_deref().unwrap_or_default()).map_err(Failure::permanent)?;
@@ -78,7 +74,8 @@ const TOPIC_MESSAGE_BYTES: &str = "67108864";
 pub struct RetryingConsumer {
     client: Client,
     consumer: Consumer,
-    producer: Producer,
+    /// Writes the dead letters. Without it, the first failure ends `run`.
+    producer: Option<Producer>,
     config: RetryConfig,
     shared: Arc<Shared>,
     commit_interval: Duration,
@@ -88,13 +85,16 @@ struct Shared {
     core: Mutex<Core>,
     /// Some work has ended.
     ended: Notify,
+    /// The failure that ends a consumer without dead letters.
+    failure: Mutex<Option<ProcessError>>,
 }
 
 impl Client {
     /// Creates a consumer that retries records and writes dead letters. Creates the dead-letter topics, too, if they
     /// don't exist yet, without a limit on the age of their records.
     ///
-    /// Of the group's settings, `auto_commit_interval` says how often processed records are committed.
+    /// Of the group's settings, `auto_commit_interval` says how often processed records are committed. Half of
+    /// `buffer_memory` is for prefetching, and the other half for the records that wait for their turn.
     ///
     /// # Errors
     /// `config` has no group, or a dead-letter topic can't be created.
@@ -105,10 +105,7 @@ impl Client {
         retries: RetryConfig,
     ) -> Result<RetryingConsumer, RetrySetupError> {
         let topics: Vec<Arc<str>> = topics.into_iter().map(Into::into).collect();
-        let mut config = config;
-        let group = config.group.as_mut().ok_or(GroupError::NoGroup)?;
-        let commit_interval = group.auto_commit_interval.take().unwrap_or(COMMIT_INTERVAL);
-        let group_id = group.group_id.clone();
+        config.group.as_ref().ok_or(GroupError::NoGroup)?;
         let letters: BTreeSet<String> = topics.iter().map(|topic| retries.dead_letter_topic_of(topic)).collect();
         if let Some(topic) = topics.iter().find(|topic| letters.contains(&***topic)) {
             return Err(RetrySetupError::ReadsDeadLetters {
@@ -129,24 +126,8 @@ impl Client {
             buffer_memory: DEAD_LETTER_BYTES_MAX,
             ..ProducerConfig::default()
         });
-        let shared = Arc::new(Shared {
-            core: Mutex::new(Core::new(retries.clone(), group_id)),
-            ended: Notify::new(),
-        });
-        let mut consumer = self.consumer(config);
-        consumer.on_rebalance(Handover {
-            shared: Arc::clone(&shared),
-            given_up: BTreeMap::new(),
-        });
-        consumer.subscribe(topics)?;
-        Ok(RetryingConsumer {
-            client: self.clone(),
-            consumer,
-            producer: producer.expect("these settings are valid"),
-            config: retries,
-            shared,
-            commit_interval,
-        })
+        let producer = producer.expect("these settings are valid");
+        Ok(RetryingConsumer::start(self, topics, config, retries, Some(producer))?)
     }
 }
 
@@ -170,12 +151,53 @@ async fn prepare_topic(client: &Client, topic: &str) -> Result<(), AdminError> {
 }
 
 impl RetryingConsumer {
+    pub(crate) fn without_retries(
+        client: &Client,
+        topics: Vec<Arc<str>>,
+        config: ConsumerConfig,
+    ) -> Result<RetryingConsumer, ConsumeError> {
+        let once = RetryConfig {
+            tries_max: 1,
+            ..RetryConfig::default()
+        };
+        RetryingConsumer::start(client, topics, config, once, None).map_err(ConsumeError::Group)
+    }
+
+    fn start(
+        client: &Client,
+        topics: Vec<Arc<str>>,
+        mut config: ConsumerConfig,
+        retries: RetryConfig,
+        producer: Option<Producer>,
+    ) -> Result<RetryingConsumer, GroupError> {
+        let group = config.group.as_mut().ok_or(GroupError::NoGroup)?;
+        let commit_interval = group.auto_commit_interval.take().unwrap_or(COMMIT_INTERVAL);
+        config.buffer_memory /= 2;
+        let shared = Arc::new(Shared {
+            core: Mutex::new(Core::new(retries.clone(), group.group_id.clone(), config.buffer_memory)),
+            ended: Notify::new(),
+            failure: Mutex::new(None),
+        });
+        let mut consumer = client.consumer(config);
+        consumer.on_rebalance(Handover(Arc::clone(&shared)));
+        consumer.subscribe(topics)?;
+        Ok(RetryingConsumer {
+            client: client.clone(),
+            consumer,
+            producer,
+            config: retries,
+            shared,
+            commit_interval,
+        })
+    }
+
     /// Processes records until `stop` is ready. Then the records in progress may finish, for up to 30 seconds, and the
     /// consumer leaves its group.
     ///
     /// The function is called for several partitions at a time, and again for the same record if it has failed. To do
     /// without retries, it returns [`Failure::permanent`]. To drop a record, it returns `Ok`. A panic ends `run`, and
-    /// the record is processed again after a restart.
+    /// the record is processed again after a restart. The calls share one task, so spawn or offload work that needs
+    /// much CPU. `run` is not cancel-safe: cancelling it commits nothing, so use `stop` instead.
     ///
     /// # Errors
     /// A partition can't be read for a reason that a retry does not mend, or the last commit failed.
@@ -192,7 +214,7 @@ impl RetryingConsumer {
             shared,
             commit_interval,
         } = self;
-        let carry_out = |action| carry_out(action, &process, &producer, &config);
+        let carry_out = |action| carry_out(action, &process, producer.as_ref(), &config);
         let mut work = Work {
             client: &client,
             shared: &shared,
@@ -204,13 +226,9 @@ impl RetryingConsumer {
         let outcome = loop {
             // Records that were read ahead are better processed first than paused.
             let _ = timeout(POLL_PAUSE, work.until(Core::is_idle)).await;
-            let pauses = shared.core.lock().take_pauses();
-            for (partition, pause) in pauses {
-                // A partition that is not assigned any more needs neither.
-                let _ = match pause {
-                    true => consumer.pause(&partition),
-                    false => consumer.resume(&partition),
-                };
+            steer(&mut consumer, &shared);
+            if shared.failure.lock().is_some() {
+                break Ok(());
             }
             commits.go_on(&consumer, &shared);
             let polled = tokio::select! {
@@ -233,8 +251,26 @@ impl RetryingConsumer {
         let _ = timeout(FINISH_WAIT, work.until(|core| !core.is_acting_anywhere())).await;
         drop(work);
         shared.core.lock().abandon();
+        // A listener that outlived a cancelled poll may wait for the abandoned records.
+        shared.ended.notify_one();
         let closed = consumer.close().await;
-        outcome.and(closed.map_err(ProcessError::Commit))
+        let processed = shared.failure.lock().take().map_or(Ok(()), Err);
+        outcome.and(processed).and(closed.map_err(ProcessError::Commit))
+    }
+}
+
+/// Rewinds, pauses and resumes partitions as the core has decided. A partition that is no longer assigned needs nothing.
+fn steer(consumer: &mut Consumer, shared: &Shared) {
+    let mut core = shared.core.lock();
+    for (partition, offset) in core.take_rewinds() {
+        let _ = consumer.seek(&partition, Start::Offset(offset));
+    }
+    for (partition, pause) in core.take_pauses() {
+        let _ = if pause {
+            consumer.pause(&partition)
+        } else {
+            consumer.resume(&partition)
+        };
     }
 }
 
@@ -242,9 +278,10 @@ impl RetryingConsumer {
 enum Done {
     Processed(Ticket, Result<(), Failure>),
     Buried(Ticket, bool),
+    GivenUp(Ticket, ProcessError),
 }
 
-async fn carry_out<F, R>(action: Action, process: &F, producer: &Producer, config: &RetryConfig) -> Done
+async fn carry_out<F, R>(action: Action, process: &F, producer: Option<&Producer>, config: &RetryConfig) -> Done
 where
     F: Fn(ConsumerRecord) -> R,
     R: Future<Output = Result<(), Failure>>,
@@ -252,6 +289,17 @@ where
     match action {
         Action::Process(ticket, record) => Done::Processed(ticket, process(record).await),
         Action::Bury(ticket, record, letter) => {
+            let Some(producer) = producer else {
+                let (partition, message) = (ticket.partition.clone(), letter.message.unwrap_or_default());
+                return Done::GivenUp(
+                    ticket,
+                    ProcessError::Failed {
+                        partition,
+                        offset: record.offset,
+                        message,
+                    },
+                );
+            };
             let topic = config.dead_letter_topic_of(&record.topic);
             let buried = bury(producer, &record, &letter, &topic).await;
             let (partition, offset) = (&ticket.partition, record.offset);
@@ -305,10 +353,15 @@ impl<C: Fn(Action) -> A, A: Future<Output = Done>> Work<'_, C, A> {
         let client = self.client;
         tokio::select! {
             Some(done) = self.running.next() => {
-                let now = client.now();
+                let (now, shared) = (client.now(), self.shared);
                 self.begin(|core| match done {
                     Done::Processed(ticket, outcome) => core.processed(now, &ticket, outcome),
                     Done::Buried(ticket, acknowledged) => core.buried(now, &ticket, acknowledged),
+                    Done::GivenUp(ticket, failure) => {
+                        shared.failure.lock().get_or_insert(failure);
+                        core.leave_all();
+                        core.buried(now, &ticket, false)
+                    }
                 });
                 self.shared.ended.notify_one();
             }
@@ -378,44 +431,33 @@ impl Commits {
 }
 
 /// Lets records in progress finish before their partitions go to another member, and commits what is done.
-struct Handover {
-    shared: Arc<Shared>,
-    /// The last offsets of partitions that were given up. A call that is cancelled is repeated.
-    given_up: BTreeMap<TopicPartition, CommittedOffset>,
-}
+struct Handover(Arc<Shared>);
 
 impl RebalanceListener for Handover {
     async fn assigned(&mut self, assigned: &mut Assigned) {
-        self.shared.core.lock().assign(assigned.partitions());
-        self.given_up.clear();
+        self.0.core.lock().assign(assigned.partitions());
     }
 
     async fn revoked(&mut self, revoked: &mut Revoked) {
         let keys: Vec<TopicPartition> = revoked.partitions().cloned().collect();
-        // Those of an earlier call belong to other members by now.
-        self.given_up.retain(|key, _| keys.contains(key));
-        self.shared.core.lock().leave(&keys);
+        self.0.core.lock().leave(&keys);
         let mut too_long = pin!(sleep(FINISH_WAIT));
-        while self.shared.core.lock().is_acting(&keys) {
+        while self.0.core.lock().is_acting(&keys) {
             tokio::select! {
-                () = self.shared.ended.notified() => {}
+                () = self.0.ended.notified() => {}
                 () = &mut too_long => break,
             }
         }
         let position = |key: &TopicPartition| Some((key.clone(), CommittedOffset::new(revoked.position(key)?)));
         let positions = keys.iter().filter_map(position).collect();
-        {
-            let mut core = self.shared.core.lock();
-            self.given_up.extend(core.commits(positions));
-            core.release(&keys);
+        let mut core = self.0.core.lock();
+        for (key, offset) in core.commits(positions) {
+            revoked.commit(&key, offset);
         }
-        for (key, offset) in &self.given_up {
-            revoked.commit(key, offset.clone());
-        }
+        core.release(&keys);
     }
 
     async fn lost(&mut self, partitions: &[TopicPartition]) {
-        self.shared.core.lock().release(partitions);
-        self.given_up.clear();
+        self.0.core.lock().release(partitions);
     }
 }

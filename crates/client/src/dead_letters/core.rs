@@ -15,6 +15,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use bytes::{Bytes, BytesMut};
 use klamm_record::record_size;
 use klamm_types::{Moment, Offset};
 
@@ -86,10 +87,13 @@ pub(super) struct Core {
     timers: BTreeSet<(Moment, TopicPartition)>,
     last_id: u64,
     pauses: Vec<(TopicPartition, bool)>,
+    /// The limit for the waiting records of all partitions, in bytes.
+    memory: usize,
+    rewinds: Vec<(TopicPartition, Offset)>,
 }
 
 impl Core {
-    pub fn new(config: RetryConfig, reader: String) -> Core {
+    pub fn new(config: RetryConfig, reader: String, memory: usize) -> Core {
         Core {
             config,
             reader,
@@ -98,6 +102,8 @@ impl Core {
             timers: BTreeSet::new(),
             last_id: 0,
             pauses: Vec::new(),
+            memory,
+            rewinds: Vec::new(),
         }
     }
 
@@ -164,20 +170,55 @@ impl Core {
     pub fn take_in(&mut self, records: Vec<ConsumerRecord>) -> Vec<Action> {
         let mut touched = BTreeSet::new();
         for record in records {
-            let key = TopicPartition {
-                topic: record.topic.clone(),
-                partition: record.partition,
-            };
+            let key = record.topic_partition();
             let partition = self.partitions.entry(key.clone()).or_default();
             partition.waiting_bytes += size(&record);
-            partition.waiting.push_back(record);
+            partition.waiting.push_back(detached(record));
             touched.insert(key);
         }
         let actions = touched.iter().filter_map(|key| self.begin_next(key)).collect();
         for key in touched {
             self.adjust_pause(&key);
         }
+        self.trim();
         actions
+    }
+
+    /// If the waiting records exceed the memory, each partition keeps only its share and reads the rest again later. A
+    /// partition that is held up therefore cannot take the memory of the others.
+    fn trim(&mut self) {
+        if self
+            .partitions
+            .values()
+            .map(|partition| partition.waiting_bytes)
+            .sum::<usize>()
+            <= self.memory
+        {
+            return;
+        }
+        let share = self.memory / self.partitions.len();
+        for (key, partition) in &mut self.partitions {
+            let mut rewind = None;
+            // The last waiting record stays, because it resumes the partition when its turn comes.
+            while partition.waiting_bytes > share && partition.waiting.len() > 1 {
+                let Some(record) = partition.waiting.pop_back() else {
+                    break;
+                };
+                partition.waiting_bytes -= size(&record);
+                rewind = Some(record.offset);
+            }
+            if let Some(offset) = rewind {
+                self.rewinds.push((key.clone(), offset));
+                if !std::mem::replace(&mut partition.paused, true) {
+                    self.pauses.push((key.clone(), true));
+                }
+            }
+        }
+    }
+
+    /// The offsets that the consumer MUST seek to before it polls or commits again.
+    pub fn take_rewinds(&mut self) -> Vec<(TopicPartition, Offset)> {
+        std::mem::take(&mut self.rewinds)
     }
 
     /// The partitions to pause (true) or to resume (false), in this order.
@@ -366,7 +407,31 @@ impl Partition {
 }
 
 fn size(record: &ConsumerRecord) -> usize {
-    record_size(record.key.as_deref(), record.value.as_deref(), &record.headers)
+    size_of::<ConsumerRecord>() + record_size(record.key.as_deref(), record.value.as_deref(), &record.headers)
+}
+
+/// A copy that does not keep the record's whole fetch response in memory.
+fn detached(mut record: ConsumerRecord) -> ConsumerRecord {
+    let mut block = BytesMut::with_capacity(record_size(
+        record.key.as_deref(),
+        record.value.as_deref(),
+        &record.headers,
+    ));
+    let copy = |field: &mut Bytes| {
+        block.extend_from_slice(field);
+        *field = block.split().freeze();
+    };
+    let headers = record
+        .headers
+        .iter_mut()
+        .flat_map(|header| std::iter::once(&mut header.key).chain(&mut header.value));
+    record
+        .key
+        .iter_mut()
+        .chain(&mut record.value)
+        .chain(headers)
+        .for_each(copy);
+    record
 }
 
 #[cfg(test)]

@@ -59,7 +59,7 @@ impl World {
             tries_max,
             ..RetryConfig::default()
         };
-        let mut core = Core::new(config, "billing".to_owned());
+        let mut core = Core::new(config, "billing".to_owned(), usize::MAX);
         core.assign(&[key(0), key(1)]);
         core.take_pauses();
         World {
@@ -206,4 +206,14 @@ fn a_partition_with_much_waiting_is_paused() {
     let last = world.core.processed(seconds(0), &ticket(&current), Ok(())).unwrap();
     assert_eq!(world.core.take_pauses(), [(key(0), false)]);
     assert_eq!(shown([&last]), [format!("process t-0 {WAITING_MAX}")]);
+}
+
+#[test]
+fn the_waiting_records_of_all_partitions_share_one_limit() {
+    let mut core = Core::new(RetryConfig::default(), "billing".to_owned(), 8 * size(&record(0, 0)));
+    core.take_in((0..9).map(|offset| record(0, offset)).collect());
+    assert_eq!(core.take_rewinds(), [], "one is processed, and eight wait");
+    core.take_in((0..3).map(|offset| record(1, offset)).collect());
+    assert_eq!(core.take_rewinds(), [(key(0), Offset(5))]);
+    assert_eq!(core.take_pauses(), [(key(0), true)]);
 }

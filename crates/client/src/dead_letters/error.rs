@@ -1,7 +1,9 @@
 //! Errors of a retrying consumer.
 
+use klamm_types::Offset;
+
 use crate::admin::AdminError;
-use crate::consumer::{CommitError, ConsumeError, GroupError};
+use crate::consumer::{CommitError, ConsumeError, GroupError, TopicPartition};
 
 /// Why a [`RetryingConsumer`](crate::RetryingConsumer) could not be created.
 #[derive(Debug, thiserror::Error)]
@@ -51,6 +53,13 @@ pub enum ProcessError {
     /// The last offsets were not committed.
     #[error("committing the processed offsets")]
     Commit(#[from] CommitError),
+    /// The function of [`ConsumerBuilder::process`](crate::ConsumerBuilder::process) has failed for this record.
+    #[error("processing {partition} at offset {offset}: {message}")]
+    Failed {
+        partition: TopicPartition,
+        offset: Offset,
+        message: String,
+    },
 }
 
 impl ProcessError {
@@ -59,6 +68,7 @@ impl ProcessError {
         match self {
             ProcessError::Consume(cause) => cause.is_retriable(),
             ProcessError::Commit(_) => true,
+            ProcessError::Failed { .. } => false,
         }
     }
 

@@ -25,7 +25,8 @@ const UNCONNECTED_PATIENCE: Duration = Duration::from_millis(30);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct MetadataQuery {
     pub topics: Vec<Arc<str>>,
-    pub create_topics: bool,
+    /// More topics, which the broker may create.
+    pub creatable: Vec<Arc<str>>,
     pub timeout: Duration,
 }
 
@@ -72,7 +73,7 @@ pub(crate) async fn uncached(
 ) -> Result<Cluster, RequestError> {
     let query = MetadataQuery {
         topics: topics.iter().map(|name| Arc::from(name.as_str())).collect(),
-        create_topics: false,
+        creatable: Vec::new(),
         timeout,
     };
     let mut cluster = Cluster::default();
@@ -80,19 +81,38 @@ pub(crate) async fn uncached(
     Ok(cluster)
 }
 
+/// The permission to create topics holds for a whole request, so the creatable topics need a request of their own.
 async fn fetch(connection: &Connection, query: &MetadataQuery) -> Result<ClusterUpdate, RequestError> {
+    if query.creatable.is_empty() {
+        return request(connection, &query.topics, false, query.timeout).await;
+    }
+    let mut update = request(connection, &query.creatable, true, query.timeout).await?;
+    if !query.topics.is_empty() {
+        let created = std::mem::take(&mut update.topics);
+        update = request(connection, &query.topics, false, query.timeout).await?;
+        update.topics.extend(created);
+    }
+    Ok(update)
+}
+
+async fn request(
+    connection: &Connection,
+    topics: &[Arc<str>],
+    may_create: bool,
+    timeout: Duration,
+) -> Result<ClusterUpdate, RequestError> {
     let version = connection.version::<MetadataRequest<'_>>(i16::MAX)?;
-    let topics = query.topics.iter().map(|name| MetadataRequestTopic {
+    let topics = topics.iter().map(|name| MetadataRequestTopic {
         name: Some(&**name),
         ..Default::default()
     });
     let request = MetadataRequest {
         topics: Some(topics.collect()),
         // Versions below 4 have no such flag and always create topics.
-        allow_auto_topic_creation: query.create_topics || version < 4,
+        allow_auto_topic_creation: may_create || version < 4,
         ..Default::default()
     };
-    let reply = connection.call_in(&request, version, query.timeout).await?;
+    let reply = connection.call_in(&request, version, timeout).await?;
     Ok(read(&reply.read::<MetadataRequest<'_>>()?, version))
 }
 

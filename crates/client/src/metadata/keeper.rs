@@ -1,6 +1,5 @@
 //! Keeps the cluster metadata up to date. Each client has a task that sends the requests, on demand and at intervals.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +8,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::fetch::{MetadataQuery, ask_any};
+use super::wanted::Wanted;
 use super::{Cluster, LeaderHint};
 use crate::client::ClientConfig;
 use crate::error::{ConnectError, MetadataError, RequestError, SecurityError};
@@ -21,27 +21,44 @@ pub(crate) struct Keeper {
     bootstrap: Vec<HostPort>,
     /// Used only for metadata, so that closing a silent connection affects no other requests.
     pool: Pool,
+    /// Whether the client stays with the first cluster that answers.
+    pins_cluster: bool,
     cluster: watch::Sender<Arc<Cluster>>,
     wake: Notify,
+    /// Do not read `cluster` while holding this lock.
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    wanted: BTreeSet<Arc<str>>,
+    wanted: Wanted,
     /// The broker to ask first.
     favourite: Option<HostPort>,
     failure: Option<Box<RequestError>>,
     /// How often no broker has answered.
     failures: u64,
+    /// Since when no broker has answered.
+    failing_since: Option<Instant>,
+    /// The refresh task has ended along with its runtime.
+    has_ended: bool,
+}
+
+/// Tells the waiting lookups when the refresh task is dropped.
+struct Running(Arc<Keeper>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.state.lock().has_ended = true;
+    }
 }
 
 impl Keeper {
-    pub fn new(config: ClientConfig, bootstrap: Vec<HostPort>, pool: Pool) -> Keeper {
+    pub fn new(config: ClientConfig, bootstrap: Vec<HostPort>, pool: Pool, pins_cluster: bool) -> Keeper {
         Keeper {
             config,
             bootstrap,
             pool,
+            pins_cluster,
             cluster: watch::Sender::new(Arc::new(Cluster::default())),
             wake: Notify::new(),
             state: Mutex::new(State::default()),
@@ -63,13 +80,38 @@ impl Keeper {
         self.wake.notify_one();
     }
 
-    /// Adds a topic to all further requests. A new topic is requested at once.
-    pub fn want(&self, topic: &str) {
-        let mut state = self.state.lock();
-        if !state.wanted.contains(topic) {
-            state.wanted.insert(Arc::from(topic));
+    /// Adds a topic to the requests until its last user is removed. A new topic is requested at once.
+    pub(super) fn add_user(&self, topic: &Arc<str>, may_create: bool) {
+        let may_create = may_create && self.may_create(topic);
+        let wanted = &mut self.state.lock().wanted;
+        let is_new = wanted.add_user(topic, Instant::now());
+        if may_create {
+            wanted.allow_creation(topic);
+        }
+        if is_new || may_create {
             self.refresh();
         }
+    }
+
+    pub(super) fn remove_user(&self, topic: &str) {
+        self.state.lock().wanted.remove_user(topic, Instant::now());
+    }
+
+    /// Keeps a topic that has a user in the requests for as long as the topic exists.
+    pub fn pin(&self, topic: &str) {
+        self.state.lock().wanted.pin(topic);
+    }
+
+    /// Lets the next request create a topic that has a user, if the topic is missing.
+    pub fn allow_creation(&self, topic: &str) {
+        if self.may_create(topic) {
+            self.state.lock().wanted.allow_creation(topic);
+            self.refresh();
+        }
+    }
+
+    fn may_create(&self, topic: &str) -> bool {
+        self.config.auto_create_topics && self.cluster().topic(topic).is_none()
     }
 
     /// Applies a leader hint from a broker.
@@ -107,8 +149,14 @@ impl Keeper {
                 if let Some(value) = found(&now) {
                     return Ok(value);
                 }
+                if self.state.lock().has_ended {
+                    return Err(MetadataError::Closed);
+                }
                 if let Some(refusal) = self.refusal(failures) {
-                    return Err(refusal);
+                    return Err(MetadataError::NoBroker {
+                        waited: begin.elapsed(),
+                        cause: Some(refusal),
+                    });
                 }
                 self.refresh();
                 // Asks again even if nothing changes, because some brokers learn of new topics late.
@@ -116,11 +164,7 @@ impl Keeper {
             }
         };
         match tokio::time::timeout(timeout, seek).await {
-            Ok(Ok(value)) => Ok(value),
-            Ok(Err(refusal)) => Err(MetadataError::NoBroker {
-                waited: begin.elapsed(),
-                cause: Some(refusal),
-            }),
+            Ok(outcome) => outcome,
             Err(_) => Err(MetadataError::NoBroker {
                 waited: timeout,
                 cause: self.state.lock().failure.take(),
@@ -136,7 +180,15 @@ impl Keeper {
     }
 
     /// The refresh task. Runs until it is dropped.
-    pub async fn run(&self) {
+    pub fn run(self: Arc<Keeper>) -> impl Future<Output = ()> {
+        let running = Running(self);
+        async move {
+            let Running(keeper) = &running;
+            keeper.keep_fresh().await;
+        }
+    }
+
+    async fn keep_fresh(&self) {
         let mut insistence = Insistence::new(self.config.retry_backoff);
         loop {
             let idle_from = Instant::now();
@@ -150,28 +202,43 @@ impl Keeper {
             if next.asks_again {
                 self.refresh();
             }
-            tokio::time::sleep(next.rest).await;
+            let outage = self.state.lock().failing_since.map(|since| since.elapsed());
+            tokio::time::sleep(next.rest.max(outage.map(rest_during).unwrap_or_default())).await;
         }
     }
 
     /// Refreshes the metadata. `for_news` says that somebody requested it, so the metadata may be outdated. Returns
     /// false if a broker answered such a request without news, and `None` if the brokers refuse this client.
     async fn ask(&self, for_news: bool) -> Option<bool> {
+        let (creatable, topics) = {
+            let (cluster, wanted) = (self.cluster(), &mut self.state.lock().wanted);
+            wanted.forget_unused(&cluster, Instant::now(), self.config.metadata_max_age);
+            wanted.to_request()
+        };
         let query = MetadataQuery {
-            topics: self.state.lock().wanted.iter().cloned().collect(),
-            create_topics: self.config.auto_create_topics,
+            topics,
+            creatable,
             timeout: self.config.request_timeout,
         };
         let answer = ask_any(&self.pool, self.candidates(), &query).await;
         match answer {
             Some(Ok((address, update))) => {
                 tracing::debug!(%address, topics = update.topics.len(), "metadata received");
-                let satisfied = self.change(|cluster| cluster.apply(update)) || !for_news;
+                if let Some(id) = update.cluster_id.as_ref().filter(|_| self.pins_cluster) {
+                    self.pool.dialer().history.cluster_id.get_or_init(|| id.clone());
+                }
+                self.state.lock().wanted.answered(&query.creatable);
+                let has_news = self.change(|cluster| {
+                    let wanted = &self.state.lock().wanted;
+                    cluster.topics.retain(|topic, _| wanted.contains(topic));
+                    cluster.apply(update);
+                });
+                let satisfied = has_news || !for_news;
                 let cluster = self.cluster();
                 {
                     let mut state = self.state.lock();
                     state.favourite = Some(favourite_after(address, satisfied, &cluster));
-                    state.failure = None;
+                    (state.failure, state.failing_since) = (None, None);
                 }
                 let known = |address: &HostPort| cluster.brokers.values().any(|broker| broker.address() == *address);
                 self.pool
@@ -186,6 +253,7 @@ impl Keeper {
                     let mut state = self.state.lock();
                     state.failure = Some(Box::new(failure));
                     state.failures += 1;
+                    state.failing_since.get_or_insert_with(Instant::now);
                 }
                 if is_refusal {
                     return None;
@@ -212,7 +280,8 @@ impl Keeper {
     /// The brokers to ask, in order: the favourite, the known brokers after it, then the bootstrap list. Each comes
     /// once.
     fn candidates(&self) -> Vec<HostPort> {
-        let mut candidates = beginning_with(self.state.lock().favourite.as_ref(), &self.cluster());
+        let cluster = self.cluster();
+        let mut candidates = beginning_with(self.state.lock().favourite.as_ref(), &cluster);
         for address in &self.bootstrap {
             if !candidates.contains(address) {
                 candidates.push(address.clone());
@@ -220,6 +289,11 @@ impl Keeper {
         }
         candidates
     }
+}
+
+/// The wait between requests while no broker answers. It delays the recovery by a twentieth of the outage at most.
+fn rest_during(outage: Duration) -> Duration {
+    (outage / 20).min(REFUSED_REST)
 }
 
 /// The broker to ask first next time. If a broker had no news although some was expected, it may be outdated itself,

@@ -5,7 +5,9 @@
 //! its response is always accepted.
 
 mod fetch;
+mod interest;
 mod keeper;
+mod wanted;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use klamm_types::{ErrorCode, LeaderEpoch, NodeId, PartitionId, TopicId};
 use crate::net::HostPort;
 
 pub(crate) use fetch::uncached;
+pub(crate) use interest::Interest;
 pub(crate) use keeper::Keeper;
 
 /// A broker and the address for clients.
@@ -86,7 +89,7 @@ pub struct Cluster {
     /// The broker for administrative requests.
     pub controller: Option<NodeId>,
     pub brokers: BTreeMap<NodeId, Broker>,
-    /// The topics that were looked up.
+    /// The topics that were looked up, or that a producer or consumer uses.
     pub topics: BTreeMap<Arc<str>, Arc<Topic>>,
 }
 

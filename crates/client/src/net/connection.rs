@@ -142,8 +142,9 @@ impl Connection {
         self.shared.state.lock().mismatch.take()
     }
 
+    /// Also true if the runtime of the connection's tasks has shut down.
     pub fn is_closed(&self) -> bool {
-        self.shared.is_closed()
+        self.shared.is_closed() || self.requests.is_closed()
     }
 
     /// Closes the connection. Pending requests fail.

@@ -2,12 +2,13 @@
 //! attempt; retries are up to the caller.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use klamm_types::ErrorCode;
-use klamm_wire::{ApiKey, ApiVersionsRequest, Reader, Request, SaslHandshakeRequest, VersionRange};
+use klamm_wire::{ApiKey, ApiVersionsRequest, MetadataRequest, Reader, Request, SaslHandshakeRequest, VersionRange};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::time::timeout_at;
@@ -18,6 +19,7 @@ use super::connection::{Connection, Reply};
 use super::connector::Connector;
 use super::login::{Login, LoginError, Session, log_in};
 use super::open::{Deadline, open};
+use super::outages::Outages;
 use super::tls::{self, TlsStream};
 use crate::error::{ConnectError, RequestError, SecurityError, code_from_wire};
 
@@ -38,6 +40,35 @@ pub(crate) struct Dialer {
     pub login: Option<Arc<Login>>,
     /// `None`: TCP.
     pub connector: Option<Arc<dyn Connector>>,
+    pub history: Arc<History>,
+}
+
+/// What the connections of one client have shown so far.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    /// Once this id is set, brokers of other clusters are refused.
+    pub cluster_id: OnceLock<String>,
+    pub connections: AtomicU64,
+    pub failures: AtomicU64,
+    outages: Mutex<Outages>,
+}
+
+impl History {
+    fn note(&self, address: &HostPort, failure: Option<&ConnectError>) {
+        let Some(failure) = failure else {
+            self.connections.fetch_add(1, Ordering::Relaxed);
+            if self.outages.lock().connected(address) {
+                tracing::info!(%address, "the broker is available again");
+            }
+            return;
+        };
+        self.failures.fetch_add(1, Ordering::Relaxed);
+        let outage = self.outages.lock().failed(address, Instant::now());
+        if let Some(seconds) = outage.map(|outage| outage.as_secs()) {
+            let error = klamm_types::chain(failure);
+            tracing::warn!(%address, error, "the broker has been unavailable for {seconds} s; the client keeps trying");
+        }
+    }
 }
 
 impl Dialer {
@@ -45,17 +76,51 @@ impl Dialer {
     #[inline(never)]
     pub fn dial<'a>(&'a self, address: &'a HostPort) -> BoxFuture<'a, Result<Connection, ConnectError>> {
         Box::pin(async move {
-            if let Some(connector) = &self.connector {
-                let deadline = Deadline::after(self.timeout);
-                let dialling = Box::pin(timeout_at(deadline.at, self.dial_over(connector.as_ref(), address)));
-                return dialling.await.unwrap_or_else(|_| Err(deadline.missed(address)));
-            }
-            let (stream, deadline) = open(address, self.timeout).await?;
-            match timeout_at(deadline.at, self.greet(stream, address)).await {
-                Ok(result) => result,
-                Err(_) => Err(deadline.missed(address)),
-            }
+            let outcome = self.connect(address).await;
+            self.history.note(address, outcome.as_ref().err());
+            outcome
         })
+    }
+
+    async fn connect(&self, address: &HostPort) -> Result<Connection, ConnectError> {
+        if let Some(connector) = &self.connector {
+            let deadline = Deadline::after(self.timeout);
+            let dialling = Box::pin(timeout_at(deadline.at, self.dial_over(connector.as_ref(), address)));
+            return dialling.await.unwrap_or_else(|_| Err(deadline.missed(address)));
+        }
+        let (stream, deadline) = open(address, self.timeout).await?;
+        let greeting = async {
+            let connection = self.greet(stream, address).await?;
+            self.check_cluster(&connection).await?;
+            Ok(connection)
+        };
+        timeout_at(deadline.at, greeting)
+            .await
+            .unwrap_or_else(|_| Err(deadline.missed(address)))
+    }
+
+    /// An address can pass to another cluster, for example through DNS or a reused port.
+    async fn check_cluster(&self, connection: &Connection) -> Result<(), ConnectError> {
+        let Some(expected) = self.history.cluster_id.get() else {
+            return Ok(());
+        };
+        let address = || connection.address().clone();
+        let failed = |cause| ConnectError::Handshake {
+            address: address(),
+            cause: Box::new(cause),
+        };
+        let request = MetadataRequest {
+            topics: Some(Vec::new()),
+            ..Default::default()
+        };
+        let reply = connection.call(&request, self.timeout).await.map_err(failed)?;
+        match reply.read::<MetadataRequest<'_>>().map_err(failed)?.cluster_id {
+            Some(found) if found != expected => Err(ConnectError::Dial {
+                address: address(),
+                cause: std::io::Error::other(format!("the broker belongs to cluster {found}, not to {expected}")),
+            }),
+            _ => Ok(()),
+        }
     }
 
     async fn dial_over(&self, connector: &dyn Connector, address: &HostPort) -> Result<Connection, ConnectError> {
@@ -254,63 +319,6 @@ fn read_versions(reply: &Reply) -> Result<Answer, RequestError> {
         versions.transaction_level = feature.max_version_level;
     }
     Ok(Answer::Versions(versions))
-}
-
-type Slot = Arc<tokio::sync::Mutex<Option<Connection>>>;
-
-/// Connections for short requests, one for each address, shared by all users of a client.
-///
-/// Producers and consumers have connections of their own, because a fetch that waits for data, or a produce request
-/// that waits for replicas, would delay the requests behind it.
-pub(crate) struct Pool {
-    dialer: Dialer,
-    slots: Mutex<BTreeMap<HostPort, Slot>>,
-}
-
-impl Pool {
-    pub fn new(dialer: Dialer) -> Pool {
-        Pool {
-            dialer,
-            slots: Mutex::new(BTreeMap::new()),
-        }
-    }
-
-    pub fn dialer(&self) -> &Dialer {
-        &self.dialer
-    }
-
-    /// The open connection to `address`, or a new one. Callers that arrive while it is being opened wait for the same
-    /// attempt.
-    pub async fn get(&self, address: &HostPort) -> Result<Connection, ConnectError> {
-        let slot = self.slot(address);
-        let mut place = slot.lock().await;
-        if let Some(connection) = place.as_ref()
-            && !connection.is_closed()
-        {
-            return Ok(connection.clone());
-        }
-        *place = None;
-        let connection = self.dialer.dial(address).await?;
-        *place = Some(connection.clone());
-        Ok(connection)
-    }
-
-    /// Whether there is an open connection to `address`.
-    pub fn is_connected(&self, address: &HostPort) -> bool {
-        let slots = self.slots.lock();
-        let place = slots.get(address).and_then(|slot| slot.try_lock().ok());
-        place.is_some_and(|place| place.as_ref().is_some_and(|connection| !connection.is_closed()))
-    }
-
-    /// Drops the connections to addresses that are no longer wanted.
-    pub fn retain(&self, wanted: impl Fn(&HostPort) -> bool) {
-        self.slots.lock().retain(|address, _| wanted(address));
-    }
-
-    fn slot(&self, address: &HostPort) -> Slot {
-        let mut slots = self.slots.lock();
-        Arc::clone(slots.entry(address.clone()).or_default())
-    }
 }
 
 /// The API versions that a broker supports, from its ApiVersions response.

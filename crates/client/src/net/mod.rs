@@ -10,6 +10,8 @@ pub(crate) mod connector;
 pub(crate) mod dial;
 pub(crate) mod login;
 mod open;
+mod outages;
+mod pool;
 mod queue;
 pub(crate) mod race;
 mod segments;
@@ -18,5 +20,6 @@ mod tls;
 
 pub(crate) use address::HostPort;
 pub(crate) use connection::{Connection, PendingReply, Reply};
-pub(crate) use dial::{Dialer, Pool};
+pub(crate) use dial::Dialer;
 pub(crate) use login::{Login, Method};
+pub(crate) use pool::Pool;

@@ -70,8 +70,8 @@ pub struct ProducerConfig {
     /// How long a batch that is not full waits for more records. Default 0: it is sent as soon as the broker can take
     /// another request, so batches grow under load. Higher values make larger batches and add latency.
     pub linger: Duration,
-    /// Largest size of a request, and of a record, in bytes. Default 1 MiB. Brokers refuse batches above
-    /// `max.message.bytes` anyway.
+    /// Largest size of a request, and of a record, in bytes. Default 1 MiB. The producer splits a batch that the
+    /// broker refuses because of `max.message.bytes`.
     pub request_size_max: usize,
     /// Bytes of undelivered records. Default 32 MiB. When the buffer is full, [`Producer::send`](crate::Producer::send)
     /// waits.

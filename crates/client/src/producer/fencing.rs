@@ -18,11 +18,11 @@ use crate::client::Client;
 /// After the first record that was not delivered all others fail. Start a new producer then.
 ///
 /// ```
-/// use klamm_client::{Client, ClientConfig, ProducerRecord, TransactionalProducerConfig};
+/// use klamm_client::{Client, ProducerRecord, TransactionalProducerConfig};
 ///
 /// # tokio::runtime::Runtime::new()?.block_on(async {
 /// let cluster = klamm_testkit::Cluster::start().await?;
-/// let client = Client::connect(ClientConfig::new(cluster.bootstrap())).await?;
+/// let client = Client::builder(cluster.bootstrap()).connect().await?;
 /// let config = TransactionalProducerConfig::new("counter");
 /// let former = client.fencing_producer(config.clone()).await?;
 /// former.send(ProducerRecord::to("counts").partition(0).value("1")).await?.await?;

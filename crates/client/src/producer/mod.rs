@@ -1,5 +1,6 @@
 //! The producer. `core` makes the decisions, `task` carries them out.
 
+mod builder;
 mod config;
 mod core;
 mod error;
@@ -16,20 +17,25 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_record::record_size;
+use klamm_types::TraceContext;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
+use self::builder::Options;
 use self::core::{AppendError, Core, CoreConfig, NewRecord};
 use self::exchange::ExchangeConfig;
 use self::record::Ticket;
 use self::task::{Shared, Task};
 use self::transaction::Coordinator;
 use crate::client::Client;
-use crate::metadata::Topic;
+use crate::metadata::{Interest, Topic};
+use crate::statistics::ProducerStatistics;
 
+pub use self::builder::ProducerBuilder;
 pub use self::config::{Acks, Guarantee, ProducerConfig, ProducerConfigError};
 pub use self::error::{Effect, ProduceError, SendError};
 pub use self::fencing::FencingProducer;
-pub use self::partitioner::{murmur2, partition_for_key};
+pub use self::partitioner::{KeyHash, Partitioner, murmur2, partition_for_key};
 pub use self::record::{Delivery, DeliveryFuture, ProducerRecord};
 pub use self::transaction::{
     Recovery, Transaction, TransactionError, TransactionOutcome, TransactionalProducer, TransactionalProducerConfig,
@@ -40,7 +46,7 @@ const SLOW_AFTER: Duration = Duration::from_millis(250);
 /// How long a former leader may still answer once a new one is known.
 const ABANDON_AFTER: Duration = Duration::from_millis(20);
 
-/// Sends records to any number of topics. Created by [`Client::producer`].
+/// Sends records to any number of topics. Created by [`Client::producer_builder`] or [`Client::producer`].
 ///
 /// [`send`](Producer::send) adds a record to a batch and returns a future for its delivery. It waits only while the
 /// buffer is full or the topic is unknown. Records of one partition keep the order of the `send` calls. With the
@@ -50,12 +56,12 @@ const ABANDON_AFTER: Duration = Duration::from_millis(20);
 /// producer fails all undelivered records.
 ///
 /// ```
-/// use klamm_client::{Client, ClientConfig, ProducerConfig, ProducerRecord};
+/// use klamm_client::{Client, ProducerRecord};
 ///
 /// # tokio::runtime::Runtime::new()?.block_on(async {
 /// let cluster = klamm_testkit::Cluster::start().await?;
-/// let client = Client::connect(ClientConfig::new(cluster.bootstrap())).await?;
-/// let producer = client.producer(ProducerConfig::default())?;
+/// let client = Client::builder(cluster.bootstrap()).connect().await?;
+/// let producer = client.producer_builder().build()?;
 /// let delivery = producer.send(ProducerRecord::to("orders").key("customer-7").value("one apple")).await?;
 /// let delivered = delivery.await?;
 /// println!("partition {}, offset {}", delivered.partition, delivered.offset);
@@ -70,6 +76,8 @@ pub struct Producer {
     shared: Arc<Shared>,
     task: Option<JoinHandle<()>>,
     config: ProducerConfig,
+    options: Options,
+    interest: Mutex<Interest>,
 }
 
 impl Drop for Producer {
@@ -118,11 +126,18 @@ impl Producer {
         let task = Task::new(client.clone(), Arc::clone(&shared), exchange, coordinator);
         let task = tokio::spawn(task.run());
         Ok(Producer {
+            options: Options::default(),
+            interest: Mutex::new(client.interest()),
             client,
             shared,
             task: Some(task),
             config,
         })
+    }
+
+    fn set_options(&mut self, options: Options) {
+        self.shared.core().sticky_time_max = options.sticky_time_max.unwrap_or(Duration::MAX);
+        self.options = options;
     }
 
     /// Adds a record to a batch. The returned future resolves when the record is acknowledged or has failed. Dropping
@@ -133,14 +148,37 @@ impl Producer {
     ///
     /// # Errors
     /// The record was not accepted: its topic or partition does not exist, it is too large, the buffer stayed full, or
-    /// the producer is closed.
+    /// the producer is closed, for example because its runtime has shut down.
     pub async fn send(&self, record: ProducerRecord) -> Result<DeliveryFuture, SendError> {
         // Lets other tasks run if the caller does nothing but send. Nothing waits once the record is in a batch, or a
         // cancelled call could still send it.
         tokio::task::coop::consume_budget().await;
+        let record = self.traced(record);
         let topic = self.topic(&record.topic).await?;
+        let record = self.partitioned(record, &topic);
         let size = self.reserve(&record).await?;
         self.append(&topic, &record, size)
+    }
+
+    fn traced(&self, record: ProducerRecord) -> ProducerRecord {
+        let is_traced = || record.headers.iter().any(|header| header.key == TraceContext::HEADER);
+        match self
+            .options
+            .trace_context
+            .as_ref()
+            .filter(|_| !is_traced())
+            .and_then(|current| current())
+        {
+            Some(context) => record.trace_context(context),
+            None => record,
+        }
+    }
+
+    fn partitioned(&self, mut record: ProducerRecord, topic: &Topic) -> ProducerRecord {
+        if let (None, Some(partitioner)) = (record.partition, &self.options.partitioner) {
+            record.partition = partitioner.partition(&record, topic);
+        }
+        record
     }
 
     /// Adds a record, for which `size` bytes are reserved, to a batch. Separate from `send`, so that this work is compiled
@@ -149,12 +187,24 @@ impl Producer {
         let timestamp = record.timestamp.unwrap_or_else(|| std::time::SystemTime::now().into());
         let new = NewRecord {
             partition: record.partition,
+            hashes_key: self.options.partitioner.is_none(),
             timestamp,
             key: record.key.as_deref(),
             value: record.value.as_deref(),
             headers: &record.headers,
         };
-        let appended = self.shared.core().append(self.client.now(), topic, new, Ticket::new);
+        let mut core = self.shared.core();
+        // The task sets the flag before it takes the lock for the last time.
+        if self.shared.closed.load(Ordering::Acquire) {
+            return Err(SendError::Closed);
+        }
+        let topic_count = core.topic_count();
+        let appended = core.append(self.client.now(), topic, new, Ticket::new);
+        let is_new_topic = core.topic_count() > topic_count;
+        drop(core);
+        if is_new_topic {
+            self.interest.lock().add(&topic.name);
+        }
         let appended = match appended {
             Ok(appended) => appended,
             Err(failure) => {
@@ -180,7 +230,7 @@ impl Producer {
             return Ok(Arc::clone(topic));
         }
         self.client
-            .topic_within(name, self.config.max_block)
+            .wait_for_topic(name, self.config.max_block)
             .await
             .map_err(SendError::Topic)
     }
@@ -212,14 +262,32 @@ impl Producer {
         }
     }
 
-    /// Sends all accepted records without lingering. Returns when each is delivered or has failed.
+    /// Counters since the producer was created.
+    pub fn statistics(&self) -> ProducerStatistics {
+        let core = self.shared.core();
+        ProducerStatistics {
+            records_accepted: core.records_accepted,
+            records_delivered: self.shared.records_delivered.load(Ordering::Relaxed),
+            records_failed: self.shared.records_failed.load(Ordering::Relaxed),
+            requests: core.requests_sent,
+            batches_retried: core.batches_retried,
+            buffered_bytes: self
+                .config
+                .buffer_memory
+                .saturating_sub(self.shared.memory.available_permits()),
+        }
+    }
+
+    /// Sends all accepted records without lingering. Returns when each is delivered or has failed. Cancelling the call
+    /// does not stop the deliveries.
     pub async fn flush(&self) {
         let tickets = self.shared.core().flush();
         self.shared.wake.notify_one();
         join_all(tickets.into_iter().map(Ticket::ended)).await;
     }
 
-    /// Delivers all accepted records and stops the producer. Takes at most `delivery_timeout`.
+    /// Delivers all accepted records and stops the producer. Takes at most `delivery_timeout`. The call is not
+    /// cancel-safe: cancelling it drops the producer, which fails the undelivered records.
     pub async fn close(mut self) {
         self.flush().await;
         self.shared.closed.store(true, Ordering::Release);

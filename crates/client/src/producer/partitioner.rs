@@ -1,4 +1,77 @@
-//! Chooses the partition of a record. Pure. Keys go to the same partitions as with the Java client.
+//! Chooses the partition of a record. Pure. By default, keys go to the same partitions as with the Java client.
+
+use std::time::Duration;
+
+use crc_fast::CrcAlgorithm;
+use klamm_types::{Moment, PartitionId};
+
+use super::record::ProducerRecord;
+use crate::metadata::Topic;
+
+/// Chooses the partitions of the records that name none. [`KeyHash`] has the rules of other clients, and a closure with
+/// these arguments is a partitioner too.
+///
+/// ```
+/// use klamm_client::{PartitionId, ProducerRecord, Topic};
+///
+/// # fn example(client: klamm_client::Client) -> Result<(), klamm_client::ProducerConfigError> {
+/// let urgent_first = |record: &ProducerRecord, _: &Topic| (record.key.as_deref()? == b"urgent").then_some(PartitionId(0));
+/// let producer = client.producer_builder().partitioner(urgent_first).build()?;
+/// # Ok(())
+/// # }
+/// ```
+pub trait Partitioner: Send + Sync + 'static {
+    /// `None` spreads the record like one without a key. The topic has at least one partition.
+    fn partition(&self, record: &ProducerRecord, topic: &Topic) -> Option<PartitionId>;
+}
+
+impl<F: Fn(&ProducerRecord, &Topic) -> Option<PartitionId> + Send + Sync + 'static> Partitioner for F {
+    fn partition(&self, record: &ProducerRecord, topic: &Topic) -> Option<PartitionId> {
+        self(record, topic)
+    }
+}
+
+/// The hashes by which Kafka's clients map keys to partitions. All producers of a topic must use the same hash, or the
+/// records of one key lose their order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeyHash {
+    /// Java's hash, and librdkafka's `murmur2_random`.
+    #[default]
+    Murmur2,
+    /// librdkafka's default, `consistent_random`. It spreads records with an empty key too.
+    Crc32,
+    /// Sarama's default, and librdkafka's `fnv1a_random`.
+    Fnv1a,
+}
+
+impl KeyHash {
+    /// The partition of a key, even of an empty key.
+    pub(crate) fn partition_of(self, key: &[u8], topic: &Topic) -> PartitionId {
+        let hash = match self {
+            KeyHash::Murmur2 => murmur2(key) & 0x7fff_ffff,
+            KeyHash::Crc32 => crc_fast::checksum(CrcAlgorithm::Crc32IsoHdlc, key) as u32,
+            KeyHash::Fnv1a => fnv1a(key).cast_signed().unsigned_abs(),
+        };
+        PartitionId((hash as usize % topic.partitions.len().max(1)) as i32)
+    }
+}
+
+impl Partitioner for KeyHash {
+    fn partition(&self, record: &ProducerRecord, topic: &Topic) -> Option<PartitionId> {
+        let key = record
+            .key
+            .as_deref()
+            .filter(|key| !key.is_empty() || *self != KeyHash::Crc32)?;
+        Some(self.partition_of(key, topic))
+    }
+}
+
+fn fnv1a(data: &[u8]) -> u32 {
+    data.iter().fold(0x811c_9dc5, |hash, &byte| {
+        (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
+    })
+}
 
 /// The partition of a key: its murmur2 hash without the sign bit, modulo the number of partitions.
 ///
@@ -39,6 +112,7 @@ pub(super) struct Sticky {
     random: u64,
     current: Option<usize>,
     bytes: usize,
+    chosen_at: Moment,
 }
 
 impl Sticky {
@@ -47,6 +121,14 @@ impl Sticky {
             random: seed,
             current: None,
             bytes: 0,
+            chosen_at: Moment::default(),
+        }
+    }
+
+    /// Makes the next record choose another partition, if the current one was chosen at least `time_max` ago.
+    pub fn expire(&mut self, now: Moment, time_max: Duration) {
+        if now.since(self.chosen_at) >= time_max {
+            (self.bytes, self.chosen_at) = (usize::MAX, now);
         }
     }
 
@@ -107,6 +189,26 @@ mod tests {
             assert_eq!(murmur2(key.as_bytes()) as i32, hash, "{key}");
             assert_eq!(partition_for_key(key.as_bytes(), 6), partition, "{key}");
         }
+    }
+
+    #[test]
+    fn the_other_hashes_have_their_published_check_values() {
+        assert_eq!(
+            crc_fast::checksum(CrcAlgorithm::Crc32IsoHdlc, b"123456789"),
+            0xcbf4_3926
+        );
+        assert_eq!(fnv1a(b"foobar"), 0xbf9c_f968);
+    }
+
+    #[test]
+    fn a_time_limit_ends_the_turn_of_a_partition() {
+        let mut sticky = Sticky::new(1);
+        let mut choose = |micros| {
+            sticky.expire(Moment(micros), Duration::from_millis(10));
+            sticky.choose(4, 100, |_| true)
+        };
+        let [first, second, third, fourth] = [0, 9_999, 10_000, 19_999].map(&mut choose);
+        assert!(first == second && second != third && third == fourth);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The record to send, and the future of its delivery, which `send` returns.
 
 use std::future::Future;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -9,11 +10,11 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::Shared;
 use klamm_record::Header;
-use klamm_types::{Offset, PartitionId, Timestamp};
+use klamm_types::{Offset, PartitionId, Timestamp, TraceContext};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::core::Written;
+use super::core::{Share, Written};
 use super::error::{Effect, ProduceError};
 
 /// A record to send.
@@ -69,6 +70,13 @@ impl ProducerRecord {
         self
     }
 
+    /// Sets the `traceparent` header, so that a consumer can continue the trace.
+    #[must_use]
+    pub fn trace_context(mut self, context: TraceContext) -> ProducerRecord {
+        self.headers.retain(|header| header.key != TraceContext::HEADER);
+        self.header(TraceContext::HEADER, context.to_string())
+    }
+
     /// Sends the record to this partition, whatever its key.
     #[must_use]
     pub fn partition(mut self, partition: i32) -> ProducerRecord {
@@ -95,12 +103,38 @@ pub struct Delivery {
     pub timestamp: Timestamp,
 }
 
-pub(super) type Outcome = Result<Written, ProduceError>;
+type BatchOutcome = Result<Written, ProduceError>;
+
+/// The result of a ticket's records.
+#[derive(Clone)]
+pub(super) enum Outcome {
+    Whole(BatchOutcome),
+    Split(Arc<[(Range<i32>, BatchOutcome)]>),
+}
+
+impl Outcome {
+    /// The result of the batch with this record, and the record's position in that batch.
+    fn of(self, index: i32) -> Option<(BatchOutcome, i32)> {
+        match self {
+            Outcome::Whole(outcome) => Some((outcome, index)),
+            Outcome::Split(parts) => {
+                let (records, outcome) = parts.iter().find(|(records, _)| records.contains(&index))?;
+                Some((outcome.clone(), index - records.start))
+            }
+        }
+    }
+}
+
+struct Unresolved {
+    sender: oneshot::Sender<Outcome>,
+    /// The parts of a split batch that have their result.
+    parts: Vec<(Range<i32>, BatchOutcome)>,
+}
 
 /// Passes a batch's result to everyone waiting for it. Clones share the result.
 #[derive(Clone)]
 pub(super) struct Ticket {
-    sender: Arc<Mutex<Option<oneshot::Sender<Outcome>>>>,
+    unresolved: Arc<Mutex<Option<Unresolved>>>,
     outcome: Shared<oneshot::Receiver<Outcome>>,
 }
 
@@ -108,15 +142,27 @@ impl Ticket {
     pub fn new() -> Ticket {
         let (sender, receiver) = oneshot::channel();
         Ticket {
-            sender: Arc::new(Mutex::new(Some(sender))),
+            unresolved: Arc::new(Mutex::new(Some(Unresolved {
+                sender,
+                parts: Vec::new(),
+            }))),
             outcome: receiver.shared(),
         }
     }
 
-    /// Sets the result. Only the first call has an effect.
-    pub fn resolve(&self, outcome: Outcome) {
-        if let Some(sender) = self.sender.lock().take() {
-            let _ = sender.send(outcome);
+    /// Sets the result of a batch. The ticket resolves once all its records have a result.
+    pub fn resolve(&self, share: Share, outcome: BatchOutcome) {
+        let mut slot = self.unresolved.lock();
+        let Some(mut unresolved) = slot.take() else { return };
+        let total = share.total as usize;
+        if share.records.len() == total {
+            let _ = unresolved.sender.send(Outcome::Whole(outcome));
+            return;
+        }
+        unresolved.parts.push((share.records, outcome));
+        match unresolved.parts.iter().map(|(records, _)| records.len()).sum::<usize>() == total {
+            true => drop(unresolved.sender.send(Outcome::Split(unresolved.parts.into()))),
+            false => *slot = Some(unresolved),
         }
     }
 
@@ -163,15 +209,22 @@ impl Future for DeliveryFuture {
             return Poll::Pending;
         };
         // The ticket was dropped without a result because the producer is gone.
-        let outcome = received.unwrap_or(Err(ProduceError::Closed {
-            effect: Effect::Possible,
-        }));
+        let closed = (
+            Err(ProduceError::Closed {
+                effect: Effect::Possible,
+            }),
+            0,
+        );
+        let (outcome, index) = received
+            .ok()
+            .and_then(|outcome| outcome.of(self.index))
+            .unwrap_or(closed);
         Poll::Ready(outcome.map(|written| Delivery {
             topic: Arc::clone(&self.topic),
             partition: self.partition,
             offset: match written.base_offset {
                 Offset::NONE => Offset::NONE,
-                base => Offset(base.0.saturating_add(i64::from(self.index))),
+                base => Offset(base.0.saturating_add(i64::from(index))),
             },
             timestamp: if written.append_time.is_none() {
                 self.timestamp

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -34,6 +34,8 @@ pub(super) struct Shared {
     /// How many callers wait for buffer memory.
     pub waiting: AtomicUsize,
     pub closed: AtomicBool,
+    pub records_delivered: AtomicU64,
+    pub records_failed: AtomicU64,
 }
 
 impl Shared {
@@ -44,6 +46,8 @@ impl Shared {
             memory: Semaphore::new(buffer_memory),
             waiting: AtomicUsize::new(0),
             closed: AtomicBool::new(false),
+            records_delivered: AtomicU64::new(0),
+            records_failed: AtomicU64::new(0),
         }
     }
 
@@ -73,6 +77,18 @@ pub(super) struct Task {
     identity_attempts: usize,
 }
 
+/// Fails all undelivered records. This also runs if the task's runtime shuts down before the producer is closed.
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.shared.closed.store(true, Ordering::Release);
+        self.shared.core().abort(&mut self.effects);
+        self.effects.retain(|effect| matches!(effect, Effect::Complete(_)));
+        self.perform();
+        // Callers that wait for buffer memory get an error.
+        self.shared.memory.close();
+    }
+}
+
 impl Task {
     pub fn new(
         client: Client,
@@ -96,7 +112,7 @@ impl Task {
         }
     }
 
-    /// Runs until the producer is closed, then fails all undelivered records.
+    /// Runs until the producer is closed.
     pub async fn run(mut self) {
         while !self.shared.closed.load(Ordering::Acquire) {
             let wake_at = self.step();
@@ -104,10 +120,6 @@ impl Task {
                 self.wait(wake_at).await;
             }
         }
-        self.shared.core().abort(&mut self.effects);
-        self.perform();
-        // Callers that wait for buffer memory get an error.
-        self.shared.memory.close();
     }
 
     /// Passes all events to the core and carries out its effects.
@@ -164,11 +176,21 @@ impl Task {
                         connection.close();
                     }
                 }
-                Effect::Refresh => self.client.refresh(),
+                Effect::Refresh => {
+                    let missing = self.shared.core().missing_topics();
+                    missing.iter().for_each(|topic| self.client.allow_creation(topic));
+                    self.client.refresh();
+                }
                 Effect::AskIdentity => self.ask_identity(),
                 Effect::AddPartitions { identity, partitions } => self.add_partitions(identity, partitions),
                 Effect::Complete(completed) => {
-                    completed.ticket.resolve(completed.outcome);
+                    let counter = if completed.outcome.is_ok() {
+                        &self.shared.records_delivered
+                    } else {
+                        &self.shared.records_failed
+                    };
+                    counter.fetch_add(completed.share.records.len() as u64, Ordering::Relaxed);
+                    completed.ticket.resolve(completed.share, completed.outcome);
                     self.shared.memory.add_permits(completed.reserved);
                 }
             }

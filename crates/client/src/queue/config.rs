@@ -18,9 +18,10 @@ use super::error::QueueError;
 pub struct QueueConfig {
     /// The share group to join.
     pub group_id: String,
-    /// The most records to acquire ahead of `receive`, from all brokers together. Default 100. Their locks are already
-    /// running, and an expired lock uses up a delivery attempt, so choose a number that the program processes well
-    /// within the lock duration.
+    /// The most records to acquire ahead of `receive`, from all brokers together. Default 100. The consumer renews
+    /// their locks, unless the program has neither received nor acknowledged a record for five minutes. Other members
+    /// cannot get these records meanwhile, and a crash or `close` costs each of them an attempt, so choose a small number
+    /// if jobs are slow.
     pub prefetch_records_max: usize,
     /// Default [`AcquireMode::RecordLimit`].
     pub acquire_mode: AcquireMode,
@@ -30,6 +31,8 @@ pub struct QueueConfig {
     /// The size limit of a fetch response, except for its first batch. The consumer buffers one response per broker.
     /// Default 1 MiB.
     pub fetch_bytes_max: usize,
+    /// The size limit of the buffered responses of all brokers together, except for their first batches. Default 32 MiB.
+    pub buffer_memory: usize,
     /// How long a broker may wait for records. Default 100 ms. Closing the consumer, and fetching a partition that has
     /// just moved to that broker, can be delayed by this long. Acknowledgements are not delayed.
     pub fetch_wait_max: Duration,
@@ -56,6 +59,7 @@ impl QueueConfig {
             acquire_mode: AcquireMode::RecordLimit,
             deliveries_max: None,
             fetch_bytes_max: 1024 * 1024,
+            buffer_memory: 32 * 1024 * 1024,
             fetch_wait_max: Duration::from_millis(100),
             decompressed_bytes_max: DECOMPRESSED_SIZE_MAX,
         }
@@ -66,6 +70,11 @@ impl QueueConfig {
             "the group id is empty"
         } else if topics.is_empty() {
             "the list of topics is empty"
+        } else if topics
+            .iter()
+            .any(|topic| klamm_types::validate_topic_name(topic).is_err())
+        {
+            "a topic name is invalid"
         } else if self.prefetch_records_max == 0 || self.fetch_bytes_max == 0 {
             "prefetch_records_max and fetch_bytes_max must be at least 1"
         } else if self.fetch_wait_max < Duration::from_millis(1) {

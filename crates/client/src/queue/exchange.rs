@@ -17,7 +17,7 @@ use crate::client::Client;
 use crate::consumer::TopicPartition;
 use crate::consumer::group::find_coordinator;
 use crate::error::{RequestError, code_from_wire};
-use crate::metadata::{Broker, LeaderHint, node};
+use crate::metadata::{Broker, Interest, LeaderHint, node};
 use crate::net::{Connection, Reply};
 
 /// The version of ShareFetch and ShareAcknowledge that has record limits and renewals.
@@ -29,6 +29,8 @@ pub(super) struct Exchange {
     pub client: Client,
     pub config: QueueConfig,
     pub topics: Vec<String>,
+    /// Keeps `topics` in the client's metadata.
+    pub _interest: Interest,
     pub member_id: String,
 }
 
@@ -125,13 +127,14 @@ impl Exchange {
         });
         let forgotten = by_topic(fetch.forgotten.iter(), |key| key.1.0);
         let records_max = i32::try_from(fetch.records_max).unwrap_or(i32::MAX);
+        let memory = self.config.buffer_memory / self.client.cluster().brokers.len().max(1);
         ShareFetchRequest {
             group_id: Some(&self.config.group_id),
             member_id: Some(&self.member_id),
             share_session_epoch: request.epoch,
             max_wait_ms: i32::try_from(fetch.wait_max.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
-            max_bytes: i32::try_from(self.config.fetch_bytes_max).unwrap_or(i32::MAX),
+            max_bytes: i32::try_from(self.config.fetch_bytes_max.min(memory).max(1)).unwrap_or(i32::MAX),
             max_records: records_max,
             batch_size: records_max,
             share_acquire_mode: i8::from(self.config.acquire_mode == AcquireMode::RecordLimit),

@@ -9,11 +9,14 @@ mod exchange;
 mod records;
 mod task;
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures_util::Stream;
 use klamm_types::Uuid;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, coop};
 
 pub use self::config::{AcquireMode, QueueConfig};
 use self::core::{Core, CoreConfig, Outcome};
@@ -22,6 +25,7 @@ pub use self::error::{AcknowledgeError, QueueError};
 use self::exchange::Exchange;
 use self::task::{Shared, Task};
 use crate::client::Client;
+use crate::statistics::QueueStatistics;
 
 /// Consumes topics as a queue: the members of a share group take records from the same partitions and acknowledge each
 /// record separately. Delivery is at least once. Created by [`Client::queue_consumer`].
@@ -44,6 +48,7 @@ use crate::client::Client;
 pub struct QueueConsumer {
     shared: Arc<Shared>,
     task: JoinHandle<Outcome>,
+    statistics: QueueStatistics,
 }
 
 impl Client {
@@ -60,14 +65,21 @@ impl Client {
         topics: impl IntoIterator<Item = impl Into<String>>,
         config: QueueConfig,
     ) -> Result<QueueConsumer, QueueError> {
-        QueueConsumer::start(self.clone(), topics.into_iter().map(Into::into).collect(), config)
+        QueueConsumer::start(
+            self.in_background(),
+            topics.into_iter().map(Into::into).collect(),
+            config,
+        )
     }
 }
 
 impl QueueConsumer {
     fn start(client: Client, topics: Vec<String>, config: QueueConfig) -> Result<QueueConsumer, QueueError> {
         config.check(&topics)?;
-        topics.iter().for_each(|topic| client.want_topic(topic));
+        let mut interest = client.interest();
+        for topic in &topics {
+            interest.add_or_create(&Arc::from(topic.as_str()));
+        }
         let core = Core::new(CoreConfig {
             prefetch_records_max: config.prefetch_records_max.min(i32::MAX as usize),
             deliveries_max: config.deliveries_max.unwrap_or(u64::MAX),
@@ -81,10 +93,15 @@ impl QueueConsumer {
             client,
             config,
             topics,
+            _interest: interest,
             member_id,
         };
-        let task = tokio::spawn(Task::new(Arc::clone(&shared), exchange).run());
-        Ok(QueueConsumer { shared, task })
+        let task = shared.client.spawn(Task::new(Arc::clone(&shared), exchange).run());
+        Ok(QueueConsumer {
+            shared,
+            task,
+            statistics: QueueStatistics::default(),
+        })
     }
 
     /// Waits for the next record. The call is cancel-safe: it takes a record only at the moment it returns.
@@ -92,17 +109,19 @@ impl QueueConsumer {
     /// # Errors
     /// See [`QueueError`]. The consumer handles leader changes and broker restarts without an error.
     pub async fn receive(&mut self) -> Result<QueueDelivery, QueueError> {
-        // A program that never has to wait must still let the background task send acknowledgements.
-        tokio::task::consume_budget().await;
-        loop {
-            if let Some(failure) = self.shared.state.lock().core.take_failure() {
-                return Err(failure);
-            }
-            if let Some(delivery) = self.try_receive() {
-                return Ok(delivery);
-            }
-            self.shared.ready.notified().await;
-        }
+        std::future::poll_fn(|context| self.poll_receive(context)).await
+    }
+
+    fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Result<QueueDelivery, QueueError>> {
+        // A program that never has to wait must still let other tasks run.
+        let budget = ready!(coop::poll_proceed(context));
+        self.shared.ready.register(context.waker());
+        let failure = self.shared.state.lock().core.take_failure();
+        let Some(received) = failure.map(Err).or_else(|| self.try_receive().map(Ok)) else {
+            return Poll::Pending;
+        };
+        budget.made_progress();
+        Poll::Ready(received)
     }
 
     /// Takes a prefetched record without waiting. Call it after [`receive`](Self::receive), which also reports errors,
@@ -111,11 +130,23 @@ impl QueueConsumer {
     pub fn try_receive(&mut self) -> Option<QueueDelivery> {
         let acquired = self.shared.state.lock().core.take(self.shared.client.now());
         self.shared.wake.notify_one();
-        Some(QueueDelivery::new(Arc::clone(&self.shared), acquired?))
+        let acquired = acquired?;
+        self.statistics.deliveries += 1;
+        self.statistics.redeliveries += u64::from(acquired.delivery_count > 1);
+        Some(QueueDelivery::new(Arc::clone(&self.shared), acquired))
+    }
+
+    /// Counters since the consumer was created.
+    pub fn statistics(&self) -> QueueStatistics {
+        QueueStatistics {
+            buffered_records: self.shared.state.lock().core.buffered(),
+            ..self.statistics
+        }
     }
 
     /// Sends the outstanding acknowledgements, releases all other records and leaves the group. Deliveries that the
-    /// program still holds lose their locks. Dropping the consumer does the same in the background.
+    /// program still holds lose their locks. Dropping the consumer, or cancelling this call, does the same in the
+    /// background.
     ///
     /// # Errors
     /// An accept or reject that was still outstanding was not confirmed.
@@ -127,6 +158,16 @@ impl QueueConsumer {
     fn begin_closing(&self) {
         self.shared.state.lock().core.close();
         self.shared.wake.notify_one();
+    }
+}
+
+/// Yields the results of [`QueueConsumer::receive`], and ends after `deliveries_max` deliveries.
+impl Stream for QueueConsumer {
+    type Item = Result<QueueDelivery, QueueError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.poll_receive(context)
+            .map(|received| Some(received).filter(|received| !matches!(received, Err(QueueError::LimitReached))))
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use futures_util::stream::FuturesUnordered;
+use futures_util::task::AtomicWaker;
 use futures_util::{FutureExt, StreamExt};
 use klamm_types::NodeId;
 use parking_lot::Mutex;
@@ -26,7 +27,7 @@ pub(super) struct Shared {
     /// Wakes the task: the core may have something to do.
     pub wake: Notify,
     /// Wakes the program: there is a record or an error.
-    pub ready: Notify,
+    pub ready: AtomicWaker,
 }
 
 pub(super) struct State {
@@ -45,7 +46,7 @@ impl Shared {
                 last_waiter: 0,
             }),
             wake: Notify::new(),
-            ready: Notify::new(),
+            ready: AtomicWaker::new(),
         }
     }
 
@@ -110,7 +111,7 @@ impl Task {
                 (core.poll(now), core.has_news(), core.closed())
             };
             if has_news {
-                shared.ready.notify_one();
+                shared.ready.wake();
             }
             for effect in effects {
                 self.perform(effect);

@@ -14,7 +14,7 @@ use super::{Security, jaas, login_properties};
 /// The settings about security begin with one of these.
 const PREFIXES: [&str; 5] = ["security.", "ssl.", "sasl.", "https.", "enable.ssl."];
 
-/// Why security settings can't be used. The text never contains a password.
+/// Why properties can't be used. The text never contains a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PropertiesError {
@@ -53,6 +53,15 @@ pub enum PropertiesError {
     Reference { setting: String, reason: String },
     #[error("the JAAS file {path} can't be used: {reason}")]
     JaasFile { path: String, reason: String },
+    #[error("{setting} is {value:?}, but must be {expected}")]
+    Invalid {
+        setting: String,
+        value: String,
+        expected: &'static str,
+    },
+    /// Ignoring the setting would change what the program reads or writes.
+    #[error("{setting} is not supported: {instead}")]
+    Unsupported { setting: String, instead: &'static str },
 }
 
 impl Security {
@@ -93,20 +102,39 @@ impl Security {
     /// # Errors
     /// A setting is missing, unknown or not supported, or the JAAS file can't be used.
     pub fn from_properties_and_java_options(text: &str, java_options: &str) -> Result<Security, PropertiesError> {
-        let (security, ignored) = read(text, java_options, &System)?;
+        read(text, java_options, &System).map(Security::from_read)
+    }
+
+    pub(crate) fn from_pairs(pairs: impl IntoIterator<Item = (String, String)>) -> Result<Security, PropertiesError> {
+        read_settings(Settings::new(pairs), "", &System).map(Security::from_read)
+    }
+
+    /// Whether [`Security::from_properties`] is responsible for the setting.
+    pub(crate) fn knows(name: &str) -> bool {
+        PREFIXES.iter().any(|prefix| name.starts_with(prefix)) || name.starts_with("config.providers")
+    }
+
+    fn from_read((security, ignored): (Security, Vec<String>)) -> Security {
         if !ignored.is_empty() {
             let (protocol, names) = (security.protocol(), ignored.join(", "));
             warn_once(&format!(
                 "these client settings have no effect with {protocol}, or are not supported: {names}"
             ));
         }
-        Ok(security)
+        security
     }
 }
 
 /// Also returns the names of the settings, login options and cipher suites that have no effect.
 fn read(text: &str, java_options: &str, host: &dyn Host) -> Result<(Security, Vec<String>), PropertiesError> {
-    let mut settings = Settings::new(klamm_text::properties::parse(text));
+    read_settings(Settings::new(klamm_text::properties::parse(text)), java_options, host)
+}
+
+fn read_settings(
+    mut settings: Settings,
+    java_options: &str,
+    host: &dyn Host,
+) -> Result<(Security, Vec<String>), PropertiesError> {
     settings.resolve("security.", host)?;
     let protocol: SecurityProtocol = match settings.get("security.protocol") {
         Some(name) => name.parse()?,

@@ -4,6 +4,7 @@
 
 mod admin;
 mod consume;
+mod lifetimes;
 mod produce;
 mod queue;
 mod quotas;

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use klamm_client::admin::NewTopic;
 use klamm_client::{
-    Acks, Client, Compression, ConsumerConfig, Guarantee, Header, ProducerConfig, ProducerConfigError, ProducerRecord,
-    SendError, Start, Timestamp, partition_for_key,
+    Acks, Client, Compression, ConsumerConfig, ErrorCode, Guarantee, Header, ProduceError, ProducerConfig,
+    ProducerConfigError, ProducerRecord, SendError, Start, Timestamp, TraceContext, partition_for_key,
 };
 
 use crate::support::{client, fresh_name, fresh_topic, read_all};
@@ -265,4 +266,45 @@ async fn a_cancelled_call_sends_nothing() {
     let delivery = producer.send(record("sent")).await.unwrap().await.unwrap();
     assert_eq!(delivery.offset.0, 0);
     producer.close().await;
+}
+
+#[tokio::test]
+async fn a_batch_above_the_limit_of_the_topic_is_split() {
+    let (client, topic) = (client().await, fresh_name("split"));
+    let small = NewTopic::new(&topic).partitions(3).config("max.message.bytes", "4096");
+    client.admin().create_topic(small).await.unwrap();
+    let context = TraceContext {
+        trace_id: 7,
+        span_id: 8,
+        is_sampled: true,
+    };
+    let builder = client
+        .producer_builder()
+        .librdkafka_defaults()
+        .linger(Duration::from_secs(3600));
+    let producer = builder.trace_context(move || Some(context)).build().unwrap();
+    let mut deliveries = Vec::new();
+    for number in 0..200 {
+        let size = if number == 50 { 5000 } else { 500 };
+        let record = ProducerRecord::to(topic.as_str())
+            .key("123456789")
+            .value(vec![number; size]);
+        deliveries.push(producer.send(record).await.unwrap());
+    }
+    producer.flush().await;
+    // The CRC-32 of the key is 0xcbf43926.
+    let stored = &read_all(&client, &topic).await[&2];
+    for (number, delivery) in (0..).zip(deliveries) {
+        match delivery.await {
+            Ok(place) => assert_eq!(stored[place.offset.0 as usize].value.as_ref().unwrap()[0], number),
+            Err(ProduceError::Refused { code, .. }) => assert_eq!((number, code), (50, ErrorCode::MessageTooLarge)),
+            Err(other) => panic!("{number}: {other:?}"),
+        }
+    }
+    assert!(stored.is_sorted_by_key(|record| &record.value) && stored[198].trace_context() == Some(context));
+    let statistics = producer.statistics();
+    assert_eq!(
+        (statistics.records_delivered, statistics.records_failed, stored.len()),
+        (199, 1, 199)
+    );
 }

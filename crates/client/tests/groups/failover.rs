@@ -10,7 +10,7 @@ use crate::member::{Scene, Seen, Troupe, protocols};
 use crate::support::client;
 
 /// Does something to a broker; false if nobody can.
-async fn order(what: &'static str, node: NodeId) -> bool {
+pub async fn order(what: &'static str, node: NodeId) -> bool {
     let Ok(command) = std::env::var("KLAMM_TEST_CLUSTER") else {
         klamm_tests::skip("KLAMM_TEST_CLUSTER names no command");
         return false;

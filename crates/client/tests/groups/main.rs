@@ -8,6 +8,9 @@ mod commits;
 mod dead_letters;
 mod failover;
 mod member;
+mod programs;
+mod readme;
 mod rebalance;
 #[path = "../cluster/support.rs"]
 mod support;
+mod turmoil;

@@ -344,11 +344,11 @@ impl Member {
         tokio::time::timeout(WAIT, told).await.unwrap().unwrap()
     }
 
-    /// Dies without a word.
+    /// Drops the consumer, which leaves its group without a call of the listener.
     pub async fn die(self) {
+        self.book.strike(&self.name);
         self.task.abort();
         let _ = self.task.await;
-        self.book.strike(&self.name);
     }
 
     pub async fn rest(&self) {

@@ -7,7 +7,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use klamm_client::{Client, ClientConfig, MetadataError, PropertiesError, Security, SecurityError};
+use klamm_client::{Client, ClientBuilder, ClientConfig, MetadataError, PropertiesError, Security, SecurityError};
 use klamm_text::Encodings;
 use klamm_types::causes;
 
@@ -34,14 +34,14 @@ pub enum SourceError {
 /// A file can't be used, or the bootstrap list is malformed.
 pub async fn open(link: &str, bootstrap: &str, config_path: &str) -> Result<Client, SourceError> {
     let (config, path) = (client_config(link, bootstrap), config_path.to_owned());
-    blocking(move || Client::start_with(config, security(path)?).map_err(SourceError::Client)).await
+    blocking(move || builder(config, security(path)?).start().map_err(SourceError::Client)).await
 }
 
 /// Like [`open`], but waits for the source's metadata.
 pub(crate) async fn contact(link: &str, bootstrap: &str, config_path: &str) -> Result<Client, SourceError> {
     let path = config_path.to_owned();
     let security = blocking(move || security(path)).await?;
-    let connected = Client::connect_with(client_config(link, bootstrap), security).await;
+    let connected = builder(client_config(link, bootstrap), security).connect().await;
     connected.map_err(SourceError::Client)
 }
 
@@ -51,6 +51,13 @@ pub(crate) fn is_about_security(error: &(dyn Error + 'static)) -> bool {
         let connect = cause.downcast_ref::<klamm_client::ConnectError>();
         connect.is_some_and(|error| error.security().is_some())
     })
+}
+
+/// A link compares the source's cluster id by itself, and reports a change.
+fn builder(config: ClientConfig, security: Security) -> ClientBuilder {
+    ClientBuilder::from(config)
+        .security(security)
+        .follow_other_cluster(true)
 }
 
 fn client_config(link: &str, bootstrap: &str) -> ClientConfig {

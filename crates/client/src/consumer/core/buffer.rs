@@ -50,11 +50,13 @@ impl Core {
             });
         }
         partition.served = fetch;
+        self.ready.insert(key.clone());
         self.last_id = id;
     }
 
     /// Drops the buffered batches, and releases the partition from its fetch.
     pub(super) fn drop_buffer(&mut self, key: &TopicPartition) {
+        self.changed();
         self.release(key);
         let Some(partition) = self.partitions.get_mut(key) else {
             return;
@@ -67,12 +69,20 @@ impl Core {
     fn pop(&mut self, key: &TopicPartition) -> Option<Buffered> {
         let partition = self.partitions.get_mut(key)?;
         let first = partition.buffer.pop_front()?;
+        let ahead_max = self.config.ahead_max();
+        let was_full = partition.buffered_bytes >= ahead_max;
         partition.buffered_bytes -= first.batch.size();
+        self.has_room |= was_full && partition.buffered_bytes < ahead_max;
+        if partition.buffer.is_empty() {
+            self.ready.remove(key);
+            self.has_room |= !matches!(partition.phase, Phase::Fetch);
+        }
         if let Some(charge) = self.charges.get_mut(&first.fetch) {
             charge.batches -= 1;
             if charge.batches == 0 {
                 self.buffered -= charge.bytes;
                 self.charges.remove(&first.fetch);
+                self.has_room = true;
             }
         }
         Some(first)
@@ -89,7 +99,14 @@ impl Core {
             let broken = partition.fault.is_some() || matches!(partition.phase, Phase::Stopped(_));
             !partition.paused && partition.buffer.is_empty() && (waits || broken)
         };
-        let (key, partition) = self.partitions.iter_mut().find(|(_, partition)| failing(partition))?;
+        let troubled = self.troubled.get_or_insert_with(|| {
+            let troubled = self.partitions.iter().filter(|(_, partition)| partition.is_troubled());
+            troubled.map(|(key, _)| key.clone()).collect()
+        });
+        let key = troubled
+            .iter()
+            .find(|key| self.partitions.get(key).is_some_and(failing))?;
+        let partition = self.partitions.get_mut(key)?;
         if let Phase::Stopped(failure) = &partition.phase {
             return Some(failure.clone());
         }
@@ -117,22 +134,20 @@ impl Core {
     /// each.
     pub fn lease(&mut self) -> Option<Lease> {
         loop {
-            let ready = |(_, partition): &(&TopicPartition, &Partition)| partition.has_ready();
-            let from_turn = self
-                .turn
-                .as_ref()
-                .and_then(|turn| self.partitions.range(turn..).find(ready));
-            let (key, partition) = from_turn.or_else(|| self.partitions.iter().find(ready))?;
-            let (key, first, position) = (key.clone(), partition.buffer.front()?, partition.position?);
+            let from_turn = self.turn.as_ref().and_then(|turn| self.ready.range(turn..).next());
+            let key = from_turn.or_else(|| self.ready.first())?.clone();
+            let partition = self.partitions.get(&key)?;
+            let (first, position) = (partition.buffer.front()?, partition.position?);
             if first.visibility == Visibility::Shown && first.batch.next_offset() > position.offset {
-                let lease = Lease {
+                if self.turn.as_ref() != Some(&key) {
+                    self.turn = Some(key.clone());
+                }
+                return Some(Lease {
                     id: first.id,
-                    partition: key.clone(),
+                    partition: key,
                     position: position.offset,
                     batch: first.batch.clone(),
-                };
-                self.turn = Some(key);
-                return Some(lease);
+                });
             }
             self.pass(&key);
             self.moved = true;
@@ -149,11 +164,13 @@ impl Core {
         };
         let first = lease.position.max(lease.batch.base_offset());
         partition.unsettled = Some(partition.unsettled.map_or(first, |lowest| lowest.min(first)));
+        partition.first_returned.get_or_insert(first);
         if to < lease.batch.next_offset() {
             partition.position = Some(Position {
                 offset: to,
                 epoch: lease.batch.leader_epoch(),
             });
+            self.note_position(key);
             return true;
         }
         self.pass(key);
@@ -173,6 +190,7 @@ impl Core {
     /// Moves the position past the first batch of the buffer.
     fn pass(&mut self, key: &TopicPartition) {
         let Some(first) = self.pop(key) else { return };
+        self.note_position(key);
         let Some(partition) = self.partitions.get_mut(key) else {
             return;
         };
@@ -184,6 +202,20 @@ impl Core {
             offset,
             epoch: first.batch.leader_epoch(),
         });
+    }
+
+    fn note_position(&mut self, key: &TopicPartition) {
+        let count = self.partitions.len();
+        // A consumer without a group never marks records as processed.
+        self.unprocessed.take_if(|moved| moved.len() > count);
+        if let Some(moved) = self.unprocessed.as_mut().filter(|moved| moved.last() != Some(key)) {
+            moved.push(key.clone());
+        }
+    }
+
+    /// Whether `poll` may have a request to send because of the records returned since the last call.
+    pub fn take_room(&mut self) -> bool {
+        std::mem::take(&mut self.has_room)
     }
 
     /// Reports that the leased batch is damaged at the position. It is dropped with everything after it, and fetched

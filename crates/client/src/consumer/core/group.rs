@@ -48,20 +48,57 @@ impl Core {
                 });
             }
         }
+        self.changed();
         self.moved = true;
         self.unadopted = true;
     }
 
     /// Marks everything returned so far as processed, because the program polls again.
     pub fn mark_processed(&mut self) {
-        for partition in self.partitions.values_mut() {
-            partition.processed = partition.position;
+        if self.stores_manually {
+            return;
         }
+        let mark = |partition: &mut Partition| partition.processed = partition.position;
+        match &mut self.unprocessed {
+            Some(moved) => moved
+                .drain(..)
+                .for_each(|key| self.partitions.get_mut(&key).into_iter().for_each(mark)),
+            None => {
+                self.partitions.values_mut().for_each(mark);
+                self.unprocessed = Some(Vec::new());
+            }
+        }
+    }
+
+    /// Marks the records below `offset` as processed. Returns false if the partition is not assigned, or has not
+    /// returned those records since it was assigned.
+    pub fn store(&mut self, key: &TopicPartition, offset: &CommittedOffset) -> bool {
+        let Some(partition) = self.partitions.get_mut(key) else {
+            return false;
+        };
+        let is_returned = partition
+            .position
+            .is_some_and(|position| offset.offset <= position.offset);
+        // After a rebalance, a late record may lie below the offset at which the partition has started.
+        let is_late = partition.first_returned.is_none_or(|first| offset.offset <= first);
+        if is_returned
+            && !is_late
+            && partition
+                .processed
+                .is_none_or(|processed| processed.offset < offset.offset)
+        {
+            partition.processed = Some(Position {
+                offset: offset.offset,
+                epoch: offset.leader_epoch,
+            });
+        }
+        is_returned && !is_late
     }
 
     /// Marks what lies below these offsets as processed, because the program commits them itself: auto commit must not
     /// go back behind them.
     pub fn mark_committed(&mut self, offsets: &BTreeMap<TopicPartition, CommittedOffset>) {
+        self.changed();
         for (key, committed) in offsets {
             let Some(partition) = self.partitions.get_mut(key) else {
                 continue;
@@ -111,9 +148,12 @@ impl Core {
         self.committable(|partition| partition.processed)
     }
 
-    /// The offsets up to which records were returned.
+    /// The offsets up to which records were returned, or stored if the program stores them.
     pub fn consumed(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
-        self.committable(|partition| partition.position)
+        match self.stores_manually {
+            true => self.processed(),
+            false => self.committable(|partition| partition.position),
+        }
     }
 
     fn committable(&self, of: impl Fn(&Partition) -> Option<Position>) -> BTreeMap<TopicPartition, CommittedOffset> {

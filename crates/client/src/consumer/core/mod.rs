@@ -246,6 +246,16 @@ pub(super) struct Core {
     abandoned: Vec<u64>,
     /// See `take_revoked`.
     revoked: Option<TopicPartition>,
+    /// The partitions with buffered batches.
+    ready: BTreeSet<TopicPartition>,
+    /// The partitions that may have an error to report; `None` after a change that may have added one.
+    troubled: Option<Vec<TopicPartition>>,
+    /// The partitions whose positions have moved since `mark_processed`; `None` if any position may have moved.
+    unprocessed: Option<Vec<TopicPartition>>,
+    /// Only `store` marks records as processed.
+    pub stores_manually: bool,
+    /// The program has freed memory or emptied a buffer, so `poll` may have a request to send.
+    has_room: bool,
     /// The partition whose batch is returned next.
     turn: Option<TopicPartition>,
     /// A position became known, or moved past a hidden batch, since the last `take_moved`.
@@ -272,6 +282,11 @@ impl Core {
             last_id: 0,
             abandoned: Vec::new(),
             revoked: None,
+            ready: BTreeSet::new(),
+            troubled: None,
+            unprocessed: None,
+            stores_manually: false,
+            has_room: false,
             turn: None,
             moved: false,
             refreshed: None,
@@ -306,6 +321,9 @@ impl Core {
             Start::Latest | Start::Timestamp(_) => false,
         };
         partition.begin(start);
+        if self.stores_manually {
+            partition.processed = None;
+        }
         if repeats_all {
             partition.unsettled = None;
         }
@@ -331,6 +349,7 @@ impl Core {
         };
         partition.paused = false;
         self.unadopted = true;
+        self.changed();
         true
     }
 
@@ -365,7 +384,19 @@ impl Core {
         Some(u64::try_from(behind).unwrap_or(0))
     }
 
+    /// The bytes of the fetch responses that are buffered.
+    pub fn buffered_bytes(&self) -> usize {
+        self.buffered
+    }
+
+    /// Ends the shortcuts by which the work for each record is independent of the number of partitions. Every change
+    /// other than returning records MUST call this.
+    fn changed(&mut self) {
+        (self.troubled, self.unprocessed) = (None, None);
+    }
+
     pub fn handle(&mut self, now: Moment, event: Event) {
+        self.changed();
         match event {
             Event::Cluster(cluster) => {
                 self.cluster = cluster;

@@ -74,6 +74,8 @@ pub(super) struct Partition {
     pub processed: Option<Position>,
     /// The first record that was returned and that no transaction includes, unless the program has gone back to it.
     pub unsettled: Option<Offset>,
+    /// The first record that was returned since the partition was assigned or moved.
+    pub first_returned: Option<Offset>,
     pub buffer: VecDeque<Buffered>,
     pub buffered_bytes: usize,
     /// The data after the buffer is damaged.
@@ -105,6 +107,7 @@ impl Partition {
             position: None,
             processed: None,
             unsettled: None,
+            first_returned: None,
             buffer: VecDeque::new(),
             buffered_bytes: 0,
             fault: None,
@@ -139,6 +142,7 @@ impl Partition {
                 Phase::Lookup { start, asked: None }
             }
         };
+        self.first_returned = None;
         self.retry_at = Moment::default();
         self.failing = None;
     }
@@ -179,6 +183,11 @@ impl Partition {
             Phase::Lookup { asked, .. } | Phase::Validate { asked } => *asked = query,
             Phase::Awaiting | Phase::Fetch | Phase::Stopped(_) => {}
         }
+    }
+
+    /// Whether the partition has an error to report, now or once its buffer is empty and enough time has passed.
+    pub fn is_troubled(&self) -> bool {
+        self.failing.is_some() || self.fault.is_some() || matches!(self.phase, Phase::Stopped(_))
     }
 
     /// Whether there are buffered batches to return or to skip.

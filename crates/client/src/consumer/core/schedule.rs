@@ -42,10 +42,18 @@ struct Work {
     fetches: Vec<(u64, FetchPart)>,
 }
 
+impl super::CoreConfig {
+    /// A partition is not fetched while it has this many buffered bytes.
+    pub(super) fn ahead_max(&self) -> usize {
+        self.partition_fetch_bytes_max.saturating_mul(ANSWERS_AHEAD).max(1)
+    }
+}
+
 impl Core {
     /// Adds what to do now to `effects`, and returns when to call again if nothing happens before.
     pub fn poll(&mut self, now: Moment, effects: &mut Vec<Effect>) -> Option<Moment> {
         if self.unadopted {
+            self.changed();
             self.adopt_leaders(now);
         }
         let mut wake = Wake::default();
@@ -71,11 +79,7 @@ impl Core {
     /// Groups the requests that the partitions need by broker.
     fn gather(&mut self, now: Moment, wake: &mut Wake) -> BTreeMap<NodeId, Work> {
         let mut all: BTreeMap<NodeId, Work> = BTreeMap::new();
-        let ahead_max = self
-            .config
-            .partition_fetch_bytes_max
-            .saturating_mul(ANSWERS_AHEAD)
-            .max(1);
+        let ahead_max = self.config.ahead_max();
         for (key, partition) in &mut self.partitions {
             let report_at = partition
                 .failing

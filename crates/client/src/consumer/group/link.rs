@@ -4,7 +4,9 @@
 //! Lock order: the group's state, then the fetching core. Neither is held across an await.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -13,20 +15,25 @@ use klamm_types::{Moment, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::core::{Call, Core, CoreConfig, Effect, Event, Request, Response, Settled, Turn};
+use super::core::{Call, Core, CoreConfig, Effect, Event, Request, Response, Settled, Subscription, Turn};
 use super::exchange::{ExchangeConfig, perform};
 use crate::client::Client;
-use crate::consumer::error::GroupError;
+use crate::consumer::error::ConsumeError;
 use crate::consumer::task::Shared;
-use crate::error::RequestError;
-use crate::metadata::Broker;
+use crate::error::{MetadataError, RequestError};
+use crate::metadata::{Broker, Interest};
 use crate::net::Connection;
+
+/// How long dropping a consumer may block. A coordinator that works answers within a few milliseconds.
+const DROP_WAIT_MAX: Duration = Duration::from_millis(100);
 
 pub(super) struct Link {
     client: Client,
     /// The fetching side of the consumer.
     fetching: Arc<Shared>,
     state: Mutex<State>,
+    /// The core may have a turn or an error for the program. Spares the lock for each record.
+    has_news: AtomicBool,
     /// Wakes the task.
     wake: Notify,
 }
@@ -37,12 +44,15 @@ struct State {
     waiters: BTreeMap<u64, oneshot::Sender<Settled>>,
     last_waiter: u64,
     wake_at: Option<Moment>,
+    interest: Interest,
+    /// Set when the consumer is dropped. The task then ends as soon as the member has left, and drops this sender.
+    on_exit: Option<mpsc::Sender<()>>,
 }
 
 /// What the program has to do next.
 pub(super) enum Next {
     Turn(Turn),
-    Failed(GroupError),
+    Failed(ConsumeError),
     Nothing,
 }
 
@@ -55,11 +65,14 @@ impl Link {
             waiters: BTreeMap::new(),
             last_waiter: 0,
             wake_at: None,
+            interest: client.interest(),
+            on_exit: None,
         };
         Link {
             client,
             fetching,
             state: Mutex::new(state),
+            has_news: AtomicBool::new(false),
             wake: Notify::new(),
         }
     }
@@ -70,11 +83,45 @@ impl Link {
     }
 
     pub fn next(&self) -> Next {
-        let state = self.state.lock();
-        match (state.core.turn(), state.core.failure()) {
-            (Some(turn), _) => Next::Turn(turn.clone()),
-            (None, Some(failure)) => Next::Failed(failure.clone()),
-            (None, None) => Next::Nothing,
+        if !self.has_news.load(Ordering::Acquire) {
+            return Next::Nothing;
+        }
+        let core = &mut self.state.lock().core;
+        if let Some(turn) = core.turn() {
+            return Next::Turn(turn.clone());
+        }
+        if let Some(failure) = core.failure() {
+            return Next::Failed(ConsumeError::Group(failure.clone()));
+        }
+        self.has_news.store(false, Ordering::Release);
+        core.take_refused_topic().map_or(Next::Nothing, |(topic, code)| {
+            let topic = topic.to_string();
+            Next::Failed(ConsumeError::Topic(Arc::new(MetadataError::Refused { topic, code })))
+        })
+    }
+
+    pub fn subscribe(&self, subscription: Subscription) {
+        let mut state = self.state.lock();
+        if let Subscription::Topics(topics) = &subscription {
+            for topic in topics {
+                state.interest.add_or_create(topic);
+            }
+        }
+        self.step_in(&mut state, Event::Subscribe(subscription));
+    }
+
+    /// Leaves the group without a commit, and ends the task. A program that returns an error from `main` exits right
+    /// after this call, so the call waits briefly for the coordinator's response.
+    pub fn leave_after_drop(&self) {
+        let (on_exit, exited) = mpsc::channel();
+        let mut state = self.state.lock();
+        state.on_exit = Some(on_exit);
+        let reason = "the consumer was dropped".to_owned();
+        self.step_in(&mut state, Event::Leave { waiter: 0, reason });
+        let waits = state.core.is_leaving() && self.client.is_in_background();
+        drop(state);
+        if waits {
+            let _ = exited.recv_timeout(DROP_WAIT_MAX);
         }
     }
 
@@ -102,6 +149,17 @@ impl Link {
         }
     }
 
+    /// Like `poll_started` followed by `poll_ended`.
+    pub fn polled(&self, now: Moment) {
+        self.fetching.core().mark_processed();
+        let mut state = self.state.lock();
+        let was_idle = state.core.poll_started(now);
+        state.core.poll_ended(now);
+        if was_idle {
+            self.step_in(&mut state, Event::Tick);
+        }
+    }
+
     pub fn poll_ended(&self) {
         self.state.lock().core.poll_ended(self.client.now());
     }
@@ -116,8 +174,9 @@ impl Link {
                 self.perform(state, effect, &mut events);
             }
         }
-        if state.core.turn().is_some() || state.core.failure().is_some() {
-            self.fetching.ready.notify_one();
+        if state.core.has_news() {
+            self.has_news.store(true, Ordering::Release);
+            self.fetching.ready.wake();
         }
         self.wake.notify_one();
     }
@@ -139,15 +198,24 @@ impl Link {
                     let _ = tell.send(outcome);
                 }
             }
-            Effect::Want(topics) => topics.iter().for_each(|topic| self.client.want_topic(topic)),
+            Effect::Want(topics) => {
+                let used = state.core.topics_in_use();
+                state.interest.retain(|topic| used.contains(topic));
+                for topic in &topics {
+                    state.interest.add(topic);
+                }
+            }
             Effect::Refresh => self.client.refresh(),
         }
     }
 
-    /// The requests that the task has to send, and when it has to call `step` again.
-    fn take_requests(&self) -> (Vec<Request>, Option<Moment>) {
+    /// The requests that the task has to send, and when it has to call `step` again; `None` if the task is done.
+    fn take_requests(&self) -> Option<(Vec<Request>, Option<Moment>)> {
         let mut state = self.state.lock();
-        (std::mem::take(&mut state.requests), state.wake_at)
+        if !state.core.is_leaving() && state.on_exit.take().is_some() {
+            return None;
+        }
+        Some((std::mem::take(&mut state.requests), state.wake_at))
     }
 }
 
@@ -155,15 +223,14 @@ impl Link {
 /// answers them only when the other members are ready. All other requests use the client's shared connections.
 type Slot = Arc<Mutex<Option<Connection>>>;
 
-/// The background task: sends the core's requests and returns the responses to it. Runs until the consumer is dropped,
-/// which aborts it.
+/// The background task: sends the core's requests and returns the responses to it. Runs until the consumer is dropped
+/// and has left its group.
 pub(super) async fn run(link: Arc<Link>, exchange: ExchangeConfig) {
     let exchange = Arc::new(exchange);
     let slot: Slot = Arc::default();
     let mut cluster = link.client.watch_cluster();
     let mut running: FuturesUnordered<BoxFuture<'static, Event>> = FuturesUnordered::new();
-    loop {
-        let (requests, wake_at) = link.take_requests();
+    while let Some((requests, wake_at)) = link.take_requests() {
         for request in requests {
             let (client, exchange, slot) = (link.client.clone(), Arc::clone(&exchange), Arc::clone(&slot));
             running.push(exchange_one(client, exchange, slot, request).boxed());

@@ -110,12 +110,12 @@ impl Revoked {
     }
 }
 
-/// Called when partitions are assigned, revoked or lost. Runs inside `poll`, `recv`, `unsubscribe` and `close`, never
-/// concurrently with the program. If such a call is cancelled while the listener runs, the next call runs the listener
-/// again.
+/// Called when partitions are assigned, revoked or lost. `poll`, `recv`, `unsubscribe` and `close` run the listener
+/// in a task and wait for it. If such a call is cancelled, the listener keeps running, and the next call waits for the
+/// listener before it returns any record.
 ///
 /// ```
-/// use klamm_client::{Assigned, ConsumerConfig, GroupConfig, OffsetReset, RebalanceListener, Revoked};
+/// use klamm_client::{Assigned, OffsetReset, RebalanceListener, Revoked};
 ///
 /// struct Report;
 ///
@@ -130,15 +130,11 @@ impl Revoked {
 ///
 /// # tokio::runtime::Runtime::new()?.block_on(async {
 /// # let cluster = klamm_testkit::Cluster::start().await?;
-/// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
+/// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
 /// # let order = klamm_client::ProducerRecord::to("orders").header("unit", "kg").value("7");
-/// # client.producer(klamm_client::ProducerConfig::default())?.send(order).await?.await?;
-/// let config = ConsumerConfig {
-///     group: Some(GroupConfig::new("billing")),
-///     offset_reset: OffsetReset::Earliest,
-///     ..ConsumerConfig::default()
-/// };
-/// let mut consumer = client.consumer(config);
+/// # client.producer_builder().build()?.send(order).await?.await?;
+/// let builder = client.consumer_builder().group("billing").offset_reset(OffsetReset::Earliest);
+/// let mut consumer = builder.build();
 /// consumer.on_rebalance(Report);
 /// consumer.subscribe(["orders"])?;
 /// let record = consumer.recv().await?;

@@ -21,19 +21,18 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use klamm_text::Pattern;
-use klamm_types::Uuid;
-use parking_lot::Mutex;
+use klamm_types::{Moment, Offset, Uuid};
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
+use tokio::time::{Instant, Sleep};
 
 use self::core::{CoreConfig, Event, Settled, Subscription};
 use self::exchange::ExchangeConfig;
 use self::link::Link;
-use self::listener::AnyListener;
+use self::turns::{Progress, SharedListener};
 use super::Consumer;
 use super::config::{GroupConfig, GroupProtocol};
-use super::error::{CommitError, GroupError};
-use super::record::TopicPartition;
+use super::error::{CommitError, ConsumeError, GroupError};
+use super::record::{ConsumerRecord, TopicPartition};
 use super::task::Shared;
 use crate::client::Client;
 
@@ -51,21 +50,26 @@ pub(crate) use self::protocol::{read_assignment, read_subscription};
 const JOIN_MARGIN: Duration = Duration::from_secs(5);
 /// Lower limit of the heartbeat interval and the retry back-off, so that the task does not spin.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
+const REMINDER_MAX: Duration = Duration::from_secs(60);
 
 /// The group part of a consumer.
 pub(in crate::consumer) struct Group {
     config: GroupConfig,
     link: Arc<Link>,
-    listener: Mutex<Option<Box<dyn AnyListener>>>,
+    listener: Option<SharedListener>,
+    /// The turn that a call has begun. The next call continues it if that call was cancelled.
+    progress: Option<Progress>,
+    assignments: u64,
+    /// Wakes a waiting stream in time for `max_poll_interval`.
+    reminder: Option<Pin<Box<Sleep>>>,
     /// Partitions that were paused when they were revoked or lost. They are paused again if the next assignment
     /// contains them.
     paused: BTreeSet<TopicPartition>,
-    task: JoinHandle<()>,
 }
 
 impl Drop for Group {
     fn drop(&mut self) {
-        self.task.abort();
+        self.link.leave_after_drop();
     }
 }
 
@@ -136,14 +140,17 @@ impl Group {
             heartbeat_timeout: shared.request_timeout.min(config.session_timeout / 3),
             join_timeout: config.max_poll_interval.saturating_add(JOIN_MARGIN),
         };
+        let client = client.in_background();
         let link = Arc::new(Link::new(client.clone(), Arc::clone(fetching), core));
-        let task = tokio::spawn(link::run(Arc::clone(&link), exchange));
+        client.spawn(link::run(Arc::clone(&link), exchange));
         Group {
             config,
             link,
-            listener: Mutex::new(None),
+            listener: None,
+            progress: None,
+            assignments: 0,
+            reminder: None,
             paused: BTreeSet::new(),
-            task,
         }
     }
 
@@ -151,6 +158,24 @@ impl Group {
     pub fn polling(&self) -> Polling {
         self.link.poll_started();
         Polling(Arc::clone(&self.link))
+    }
+
+    /// Like `polling`, for a call that does not wait.
+    pub fn polled(&self, now: Moment) {
+        self.link.polled(now);
+    }
+
+    /// A stream cannot tell whether its reader still waits, so the reader has to show that by polling again.
+    pub fn wake_before_poll_deadline(&mut self, context: &mut Context<'_>) {
+        let pause = (self.config.max_poll_interval / 2).clamp(PAUSE_MIN, REMINDER_MAX);
+        let reminder = self.reminder.get_or_insert_with(|| Box::pin(tokio::time::sleep(pause)));
+        while reminder.as_mut().poll(context).is_ready() {
+            reminder.as_mut().reset(Instant::now() + pause);
+        }
+    }
+
+    pub fn assignments(&self) -> u64 {
+        self.assignments
     }
 
     fn check(&self) -> Result<(), GroupError> {
@@ -185,17 +210,13 @@ impl Consumer {
     /// ```
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
+    /// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
     /// # let order = klamm_client::ProducerRecord::to("orders").header("unit", "kg").value("7");
-    /// # client.producer(klamm_client::ProducerConfig::default())?.send(order).await?.await?;
-    /// use klamm_client::{ConsumerConfig, GroupConfig, OffsetReset};
+    /// # client.producer_builder().build()?.send(order).await?.await?;
+    /// use klamm_client::OffsetReset;
     ///
-    /// let config = ConsumerConfig {
-    ///     group: Some(GroupConfig::new("billing")),
-    ///     offset_reset: OffsetReset::Earliest,
-    ///     ..ConsumerConfig::default()
-    /// };
-    /// let mut consumer = client.consumer(config);
+    /// let builder = client.consumer_builder().group("billing").offset_reset(OffsetReset::Earliest);
+    /// let mut consumer = builder.build();
     /// consumer.subscribe(["orders", "returns"])?;
     /// let record = consumer.recv().await?;
     /// println!("{}-{}: {:?}", record.topic, record.partition, record.value);
@@ -226,9 +247,12 @@ impl Consumer {
     }
 
     fn subscribe_to(&mut self, subscription: Subscription) -> Result<(), GroupError> {
-        let group = self.group.as_ref().ok_or(GroupError::NoGroup)?;
+        let group = self.group.as_mut().ok_or(GroupError::NoGroup)?;
         group.check()?;
-        group.link.step(Event::Subscribe(subscription));
+        match group.progress.as_mut().and_then(|progress| progress.leaving.as_mut()) {
+            Some(leaving) => leaving.next = Some(subscription),
+            None => group.link.subscribe(subscription),
+        }
         Ok(())
     }
 
@@ -242,7 +266,7 @@ impl Consumer {
     /// Sets the listener for partitions that are assigned, revoked or lost. Replaces the previous one.
     pub fn on_rebalance(&mut self, listener: impl RebalanceListener) {
         if let Some(group) = &mut self.group {
-            *group.listener.get_mut() = Some(Box::new(listener));
+            group.listener = Some(Arc::new(tokio::sync::Mutex::new(listener)));
         }
     }
 
@@ -260,20 +284,17 @@ impl Consumer {
 
     /// Commits the positions of all assigned partitions: everything returned so far counts as processed. Retries until
     /// the offsets are stored or refused, or the client's `api_timeout` is over. If a topic does not exist, its offset
-    /// is refused after at most a second; the other offsets are still stored.
+    /// is refused after at most a second; the other offsets are still stored. During a cooperative rebalance, the commit
+    /// waits for the new generation. Cancelling the call does not stop the commit.
     ///
     /// ```
     /// # tokio::runtime::Runtime::new()?.block_on(async {
     /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
+    /// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
     /// # let order = klamm_client::ProducerRecord::to("orders").header("unit", "kg").value("7");
-    /// # client.producer(klamm_client::ProducerConfig::default())?.send(order).await?.await?;
-    /// # let config = klamm_client::ConsumerConfig {
-    /// #     group: Some(klamm_client::GroupConfig::new("billing")),
-    /// #     offset_reset: klamm_client::OffsetReset::Earliest,
-    /// #     ..klamm_client::ConsumerConfig::default()
-    /// # };
-    /// # let mut consumer = client.consumer(config);
+    /// # client.producer_builder().build()?.send(order).await?.await?;
+    /// # let builder = client.consumer_builder().group("billing").offset_reset(klamm_client::OffsetReset::Earliest);
+    /// # let mut consumer = builder.build();
     /// # consumer.subscribe(["orders"])?;
     /// use std::time::Duration;
     /// use klamm_client::CommitError;
@@ -300,12 +321,31 @@ impl Consumer {
     }
 
     /// Commits the given offsets. Each is the offset of the *next* record to read. Partitions need not be assigned to
-    /// this consumer, so that administrators can commit any offset.
+    /// this consumer, so that administrators can commit any offset. However, a member skips the partitions that its group
+    /// has taken away from it, because their new owners may have committed later offsets.
     ///
     /// # Errors
     /// See [`CommitError`].
     pub async fn commit_offsets(&self, offsets: BTreeMap<TopicPartition, CommittedOffset>) -> Result<(), CommitError> {
         self.commit_offsets_async(offsets).await
+    }
+
+    /// Marks a record and all earlier records of its partition as processed, so that the next commit includes them. Use
+    /// this with [`store_offsets_manually`](crate::ConsumerBuilder::store_offsets_manually). A stored offset never moves back.
+    ///
+    /// # Errors
+    /// [`ConsumeError::NotAssigned`] if a rebalance or a seek has taken the record away. The record is then read again,
+    /// unless another member has processed it.
+    pub fn store_offset(&self, record: &ConsumerRecord) -> Result<(), ConsumeError> {
+        let partition = record.topic_partition();
+        let next = CommittedOffset {
+            leader_epoch: record.leader_epoch,
+            ..CommittedOffset::new(Offset(record.offset.0 + 1))
+        };
+        match self.shared.core().store(&partition, &next) {
+            true => Ok(()),
+            false => Err(ConsumeError::NotAssigned { partition }),
+        }
     }
 
     /// Like [`commit`](Consumer::commit), but does not wait for the outcome. Commits are sent one after another, so an
@@ -388,14 +428,17 @@ impl Consumer {
     /// up telling it after 10 seconds. For partitions that are already lost, the
     /// listener's `lost` is called and nothing is committed. The offset of a deleted topic is not committed either.
     ///
+    /// If this call is cancelled, the next call to `poll`, `recv`, `unsubscribe` or `close` finishes its work.
+    ///
     /// # Errors
     /// The last commit failed. The consumer has left the group nevertheless.
     pub async fn unsubscribe(&mut self) -> Result<(), CommitError> {
         self.leave("the program unsubscribed").await
     }
 
-    /// Like [`unsubscribe`](Consumer::unsubscribe), and closes the consumer. If a consumer is dropped instead, it
-    /// commits nothing, and the group waits for it until `session_timeout`.
+    /// Like [`unsubscribe`](Consumer::unsubscribe), and closes the consumer. If a consumer is dropped instead, or
+    /// this call is cancelled, the consumer leaves its group without the listener and without a commit. The drop blocks
+    /// until the coordinator has answered, for 100 ms at most.
     ///
     /// # Errors
     /// The last commit failed. The consumer is closed nevertheless.

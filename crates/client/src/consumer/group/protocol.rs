@@ -8,8 +8,8 @@ use bytes::Bytes;
 use klamm_wire::consumer_protocol_assignment::TopicPartition as AssignedTopic;
 use klamm_wire::consumer_protocol_subscription::TopicPartition as OwnedTopic;
 use klamm_wire::{
-    ConsumerProtocolAssignment, ConsumerProtocolSubscription, DecodeError, EncodeError, decode_consumer_protocol,
-    encode_versioned,
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, Decode, DecodeError, EncodeError, Reader,
+    decode_consumer_protocol, encode_versioned,
 };
 
 use super::assignor::{Assignor, MemberFacts};
@@ -55,7 +55,12 @@ pub(crate) fn read_subscription(
     instance_id: Option<&str>,
     bytes: &Bytes,
 ) -> Result<MemberFacts, DecodeError> {
-    let message: ConsumerProtocolSubscription<'_> = decode_consumer_protocol(bytes)?;
+    let message: ConsumerProtocolSubscription<'_> = decode_consumer_protocol(bytes).or_else(|_| {
+        // kafka-go announces version 1, but sends only the fields of version 0.
+        let mut reader = Reader::new(bytes);
+        reader.i16()?;
+        ConsumerProtocolSubscription::decode(&mut reader, 0)
+    })?;
     let generation = match (message.generation_id, &message.user_data) {
         (-1, Some(data)) => data.as_ref().try_into().map_or(-1, i32::from_be_bytes),
         (generation, _) => generation,
@@ -152,6 +157,15 @@ mod tests {
         };
         let bytes = encode_versioned(&message, 1).unwrap();
         assert_eq!(read_subscription("m", None, &bytes).unwrap().generation, 5);
+    }
+
+    #[test]
+    fn a_subscription_may_be_shorter_than_its_version() {
+        let bytes = Bytes::from_static(b"\0\x01\0\0\0\x01\0\x01t\xff\xff\xff\xff");
+        assert_eq!(
+            read_subscription("m", None, &bytes).unwrap().topics,
+            [Arc::from("t")].into()
+        );
     }
 
     #[test]

@@ -127,8 +127,12 @@ impl<T: Clone> Core<T> {
         let Some(index) = queue.sent_with(attempt.id) else {
             return;
         };
+        queue.flights[index].last = Some(answer.code);
+        let is_too_large = matches!(answer.code, ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge);
+        if is_too_large && queue.split(index, &config) {
+            return;
+        }
         let flight = &mut queue.flights[index];
-        flight.last = Some(answer.code);
         let mut refresh_wanted = false;
         match judge(answer.code, config.acks) {
             Verdict::Written => {

@@ -15,10 +15,12 @@
 //! way (KIP-360). Other partitions keep their epoch.
 
 mod answers;
+mod messages;
 mod queue;
 mod schedule;
 #[cfg(test)]
 mod simulation_test;
+mod split;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -27,18 +29,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use klamm_record::{BatchBuilder, BatchOptions, BuildError, Compression, CompressionLevel, Header, record_size};
-use klamm_types::{ErrorCode, Moment, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId};
+use klamm_record::{BatchBuilder, BatchOptions, Compression, CompressionLevel, record_size};
+use klamm_types::{Moment, NodeId, PartitionId, ProducerEpoch, ProducerId};
 
 use super::config::{Acks, Guarantee};
-use super::error::ProduceError;
 use super::partitioner::{Sticky, partition_for_key};
-use super::transaction::TransactionError;
-use crate::consumer::TopicPartition;
 use crate::metadata::{Cluster, Topic};
 use crate::net::backoff::Backoff;
 pub(super) use answers::PartitionAnswer;
+pub(super) use messages::*;
 use queue::{Meta, Open, Queue, Sealed};
 pub(super) use transaction::Generation;
 use transaction::Transaction;
@@ -86,126 +85,6 @@ enum IdentityState {
     },
     Asked,
     Known(Identity),
-}
-
-/// A result of I/O.
-#[derive(Debug)]
-pub(super) enum Event {
-    /// The cluster metadata changed.
-    Cluster(Arc<Cluster>),
-    Connected(NodeId),
-    DialFailed(NodeId),
-    /// A request was answered. The broker wants no further requests for the time `throttle`.
-    Answered {
-        id: RequestId,
-        answers: Vec<PartitionAnswer>,
-        throttle: Duration,
-    },
-    /// A request will not be answered. `sent` says whether the broker may have received it.
-    Lost {
-        id: RequestId,
-        sent: bool,
-    },
-    /// A request could not be built, and a retry would not help.
-    Impossible {
-        id: RequestId,
-        error: ProduceError,
-    },
-    Identity(Identity),
-    /// With the broker's error, if it has answered.
-    IdentityFailed(Option<ErrorCode>),
-    /// The coordinator has answered [`Effect::AddPartitions`].
-    PartitionsAdded(Result<(), TransactionError>),
-}
-
-/// Something for the producer's task to do.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) enum Effect<T> {
-    Dial(NodeId),
-    Send(Request),
-    /// Close the connection to a former leader that still owes answers. Its requests come back as [`Event::Lost`].
-    Disconnect(NodeId),
-    /// Refresh the cluster metadata.
-    Refresh,
-    AskIdentity,
-    /// Ask the coordinator to add these partitions to the transaction.
-    AddPartitions {
-        identity: Identity,
-        partitions: Vec<TopicPartition>,
-    },
-    Complete(Completed<T>),
-}
-
-/// A produce request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Request {
-    pub id: RequestId,
-    pub node: NodeId,
-    pub parts: Vec<Part>,
-    /// The protocol of the transaction that the batches belong to.
-    pub generation: Option<Generation>,
-}
-
-/// A batch within a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Part {
-    pub topic: Arc<str>,
-    pub topic_id: TopicId,
-    pub partition: PartitionId,
-    pub batch: Bytes,
-}
-
-/// The result of a batch.
-#[derive(Clone, Debug)]
-pub(super) struct Completed<T> {
-    pub ticket: T,
-    /// Bytes of buffer memory to release.
-    pub reserved: usize,
-    pub outcome: Result<Written, ProduceError>,
-}
-
-impl<T: PartialEq> PartialEq for Completed<T> {
-    /// Compares errors by their text, because their causes can't be compared.
-    fn eq(&self, other: &Self) -> bool {
-        let outcome = |completed: &Self| completed.outcome.clone().map_err(|error| format!("{error:?}"));
-        self.ticket == other.ticket && self.reserved == other.reserved && outcome(self) == outcome(other)
-    }
-}
-
-/// The position of a written batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Written {
-    pub base_offset: Offset,
-    /// -1 if the records keep their own timestamps.
-    pub append_time: Timestamp,
-}
-
-/// A record to append.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct NewRecord<'a> {
-    pub partition: Option<PartitionId>,
-    pub timestamp: Timestamp,
-    pub key: Option<&'a [u8]>,
-    pub value: Option<&'a [u8]>,
-    pub headers: &'a [Header],
-}
-
-/// Where a record was appended.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Appended<T> {
-    pub ticket: T,
-    pub partition: PartitionId,
-    /// The record's position in the batch.
-    pub index: i32,
-    /// Whether `poll` must be called.
-    pub wake: bool,
-}
-
-/// Why a record could not be appended.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum AppendError {
-    UnknownPartition(PartitionId),
-    Build(BuildError),
 }
 
 struct TopicEntry {
@@ -256,6 +135,11 @@ pub(super) struct Core<T> {
     cursor: usize,
     /// A sender waits for buffer memory, so batches are sent without lingering.
     pub hurry: bool,
+    /// The longest time for which records without a key go to one partition.
+    pub sticky_time_max: Duration,
+    pub records_accepted: u64,
+    pub requests_sent: u64,
+    pub batches_retried: u64,
 }
 
 impl<T: Clone> Core<T> {
@@ -274,6 +158,10 @@ impl<T: Clone> Core<T> {
             next_refresh: Moment(0),
             cursor: 0,
             hurry: false,
+            sticky_time_max: Duration::MAX,
+            records_accepted: 0,
+            requests_sent: 0,
+            batches_retried: 0,
         }
     }
 
@@ -286,13 +174,13 @@ impl<T: Clone> Core<T> {
         ticket: impl FnOnce() -> T,
     ) -> Result<Appended<T>, AppendError> {
         let size = record_size(record.key, record.value, record.headers);
-        let (slot, partition) = self.place(topic, &record, size)?;
+        let (slot, partition) = self.place(now, topic, &record, size)?;
         let queue = &mut self.queues[slot];
         let mut wake = false;
+        let batch_size = self.config.batch_size.min(queue.batch_size_max);
         let full = |open: &Open<T>| {
             let builder = &open.builder;
-            !builder.has_room(size, self.config.batch_size)
-                || builder.uncompressed_size() + size > self.config.request_size_max
+            !builder.has_room(size, batch_size) || builder.uncompressed_size() + size > self.config.request_size_max
         };
         if queue.open.as_ref().is_some_and(full) {
             queue.seal();
@@ -308,6 +196,7 @@ impl<T: Clone> Core<T> {
                     ticket: ticket(),
                     created: now,
                     reserved: 0,
+                    share: Share::default(),
                 },
             }
         });
@@ -324,6 +213,11 @@ impl<T: Clone> Core<T> {
             }
         };
         open.meta.reserved += size;
+        open.meta.share = Share {
+            records: 0..index + 1,
+            total: index + 1,
+        };
+        self.records_accepted += 1;
         let ticket = open.meta.ticket.clone();
         self.active.insert(slot);
         Ok(Appended {
@@ -337,6 +231,7 @@ impl<T: Clone> Core<T> {
     /// Chooses the queue for a record.
     fn place(
         &mut self,
+        now: Moment,
         topic: &Topic,
         record: &NewRecord<'_>,
         size: usize,
@@ -354,10 +249,11 @@ impl<T: Clone> Core<T> {
                 index
             }
             (None, _) if count == 0 => return Err(unknown()),
-            (None, Some(key)) => partition_for_key(key, count),
-            (None, None) => {
+            (None, Some(key)) if record.hashes_key => partition_for_key(key, count),
+            (None, _) => {
                 let (queues, slots) = (&self.queues, &entry.slots);
                 let led = |index: usize| queues[slots[index]].leader.is_some();
+                entry.sticky.expire(now, self.sticky_time_max);
                 let index = entry.sticky.choose(count, self.config.batch_size, led);
                 entry.sticky.count(size);
                 index
@@ -447,6 +343,19 @@ impl<T: Clone> Core<T> {
             tickets.extend(self.queues[slot].tickets().cloned());
         }
         tickets
+    }
+
+    pub fn topic_count(&self) -> usize {
+        self.topics.len()
+    }
+
+    /// The topics that have waiting batches and do not exist.
+    pub fn missing_topics(&self) -> BTreeSet<Arc<str>> {
+        let topics = self.active.iter().map(|&slot| &self.queues[slot].topic);
+        topics
+            .filter(|topic| self.cluster.topic(topic).is_none())
+            .cloned()
+            .collect()
     }
 
     /// Fails all unresolved batches. The producer is closing and won't be polled again.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use klamm_record::{Batch, BatchBuilder, BuildError, ProducerStamp};
 use klamm_types::{ErrorCode, LeaderEpoch, Moment, NodeId, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId};
 
-use super::{Completed, Effect, Identity, RequestId, Written};
+use super::{Completed, Effect, Identity, RequestId, Share, Written};
 use crate::metadata::Cluster;
 use crate::producer::error::{self, ProduceError};
 
@@ -18,12 +18,14 @@ pub(super) struct Meta<T> {
     pub created: Moment,
     /// Bytes of buffer memory that it occupies.
     pub reserved: usize,
+    pub share: Share,
 }
 
 impl<T> Meta<T> {
     pub fn complete(self, outcome: Result<Written, ProduceError>) -> Effect<T> {
         Effect::Complete(Completed {
             ticket: self.ticket,
+            share: self.share,
             reserved: self.reserved,
             outcome,
         })
@@ -51,7 +53,7 @@ pub(super) enum Content {
 /// An unresolved batch with a sequence number.
 pub(super) struct Flight<T> {
     /// How many batches the queue launched before this one.
-    number: usize,
+    pub number: usize,
     pub batch: Batch,
     pub meta: Meta<T>,
     pub state: FlightState,
@@ -79,7 +81,7 @@ pub(super) struct Queue<T> {
     pub leader_epoch: LeaderEpoch,
     pub flights: VecDeque<Flight<T>>,
     /// The number of batches launched so far; it may wrap around.
-    launched: usize,
+    pub launched: usize,
     pub sealed: VecDeque<Sealed<T>>,
     pub open: Option<Open<T>>,
     pub identity: Option<Identity>,
@@ -96,6 +98,8 @@ pub(super) struct Queue<T> {
     pub moved_at: Moment,
     /// Recent ratio of compressed to uncompressed size.
     pub compression_ratio: f32,
+    /// Half the size of the smallest batch that was split.
+    pub batch_size_max: usize,
 }
 
 impl<T> Queue<T> {
@@ -118,6 +122,7 @@ impl<T> Queue<T> {
             retry_at: Moment(0),
             moved_at: Moment(0),
             compression_ratio: 1.0,
+            batch_size_max: usize::MAX,
         }
     }
 
@@ -145,6 +150,20 @@ impl<T> Queue<T> {
         self.flights
             .front()
             .map_or(0, |oldest| self.launched.wrapping_sub(oldest.number))
+    }
+
+    /// The next batch to send among those with a sequence number. A split may have made more of them than the `window`
+    /// allows, and these wait for the earlier ones.
+    pub fn due(&self, flights_max: usize) -> Option<usize> {
+        let index = self
+            .flights
+            .iter()
+            .position(|flight| flight.state == FlightState::Due)?;
+        let oldest = self
+            .flights
+            .iter()
+            .find(|flight| flight.state != FlightState::PutBack)?;
+        (self.flights[index].number.wrapping_sub(oldest.number) < flights_max).then_some(index)
     }
 
     pub fn seal(&mut self) {

@@ -179,10 +179,11 @@ impl<T: Clone> Core<T> {
         if queue.retry_at > now {
             return false;
         }
-        if queue.flights.iter().any(|flight| flight.state == FlightState::Due) {
+        let flights_max = self.flights_max(queue, now);
+        if queue.due(flights_max).is_some() {
             return true;
         }
-        !queue.broken && queue.window() < self.flights_max(queue, now) && self.has_waiting(queue, now)
+        !queue.broken && queue.window() < flights_max && self.has_waiting(queue, now)
     }
 
     fn has_waiting(&self, queue: &Queue<T>, now: Moment) -> bool {
@@ -213,6 +214,7 @@ impl<T: Clone> Core<T> {
             let Some(&last) = taken.last() else { return };
             self.cursor = last + 1;
             self.next_request += 1;
+            self.requests_sent += 1;
             self.node(node).in_flight += 1;
             let doubt_at = now + self.config.slow_after;
             self.requests.insert(
@@ -258,6 +260,7 @@ impl<T: Clone> Core<T> {
         if queue.flights[index].batch.size() > room {
             return None;
         }
+        self.batches_retried += u64::from(queue.flights[index].last.is_some());
         queue.flights[index].state = FlightState::Sent { id, first: index == 0 };
         Some(Part {
             topic: queue.topic.clone(),

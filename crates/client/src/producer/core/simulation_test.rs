@@ -37,6 +37,8 @@ struct Simulation {
     sent: BTreeMap<u32, (usize, Vec<u64>)>,
     outcomes: BTreeMap<u32, Result<Written, ProduceError>>,
     pending: Vec<Effect<u32>>,
+    /// The batches that were split, as they were sent.
+    split: BTreeMap<u32, (usize, Vec<u64>)>,
     faults: bool,
 }
 
@@ -78,6 +80,7 @@ impl Simulation {
             sent: BTreeMap::new(),
             outcomes: BTreeMap::new(),
             pending: Vec::new(),
+            split: BTreeMap::new(),
             faults: true,
         }
     }
@@ -127,6 +130,7 @@ impl Simulation {
         let value = self.next_value.to_be_bytes();
         let record = NewRecord {
             partition: Some(PartitionId(partition as i32)),
+            hashes_key: true,
             timestamp: Timestamp(1),
             key: None,
             value: Some(&value),
@@ -197,13 +201,35 @@ impl Simulation {
                 }));
             }
             Effect::AddPartitions { .. } => unreachable!("the producer has no transactions"),
-            Effect::Complete(Completed { ticket, outcome, .. }) => {
+            Effect::Complete(Completed {
+                mut ticket,
+                share,
+                outcome,
+                ..
+            }) => {
+                if share.records.len() < share.total as usize {
+                    ticket = self.separate(ticket, &share);
+                }
                 assert!(
                     self.outcomes.insert(ticket, outcome).is_none(),
                     "batch {ticket} was completed twice"
                 );
             }
         }
+    }
+
+    /// Gives a part of a split batch a ticket of its own.
+    fn separate(&mut self, ticket: u32, share: &Share) -> u32 {
+        let (partition, values) = self.split.entry(ticket).or_insert_with(|| self.sent[&ticket].clone());
+        let part = values[share.records.start as usize..share.records.end as usize].to_vec();
+        let rest = &mut self.sent.get_mut(&ticket).unwrap().1;
+        rest.retain(|value| !part.contains(value));
+        if rest.is_empty() {
+            self.sent.remove(&ticket);
+        }
+        self.next_ticket += 1;
+        self.sent.insert(self.next_ticket, (*partition, part));
+        self.next_ticket
     }
 
     fn step(&mut self) {

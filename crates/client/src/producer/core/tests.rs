@@ -14,6 +14,7 @@ use klamm_types::{
 
 use super::*;
 use crate::metadata::{Broker, Partition};
+use crate::producer::error::ProduceError;
 
 fn ms(milliseconds: u64) -> Moment {
     Moment(milliseconds * 1000)
@@ -102,6 +103,7 @@ impl Story {
     fn append(&mut self, now: u64) {
         let record = NewRecord {
             partition: None,
+            hashes_key: true,
             timestamp: Timestamp(5),
             key: None,
             value: Some(b"v"),
@@ -154,6 +156,7 @@ fn done(ticket: u32, offset: i64) -> Effect<u32> {
     };
     Effect::Complete(Completed {
         ticket,
+        share: Share::default(),
         reserved: 25,
         outcome: Ok(written),
     })
@@ -162,6 +165,7 @@ fn done(ticket: u32, offset: i64) -> Effect<u32> {
 fn failed(ticket: u32, error: ProduceError) -> Effect<u32> {
     Effect::Complete(Completed {
         ticket,
+        share: Share::default(),
         reserved: 25,
         outcome: Err(error),
     })

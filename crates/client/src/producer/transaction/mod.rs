@@ -55,10 +55,10 @@ enum Stage {
 ///
 /// ```
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// use klamm_client::{Client, ClientConfig, ProducerRecord, TransactionalProducerConfig};
+/// use klamm_client::{Client, ProducerRecord};
 ///
-/// let client = Client::connect(ClientConfig::new("localhost:9092")).await?;
-/// let mut producer = client.transactional_producer(TransactionalProducerConfig::new("transfers-1")).await?;
+/// let client = Client::builder("localhost:9092").connect().await?;
+/// let mut producer = client.producer_builder().build_transactional("transfers-1").await?;
 ///
 /// let transaction = producer.begin().await?;
 /// // Their deliveries need not be awaited: a commit fails if a record was not delivered.
@@ -96,6 +96,15 @@ impl TransactionalProducer {
             stage: Stage::Ended,
             renew: false,
         })
+    }
+
+    pub(super) fn set_options(&mut self, options: super::Options) {
+        self.producer.set_options(options);
+    }
+
+    /// Counters since the producer was created. Aborted transactions count too.
+    pub fn statistics(&self) -> crate::ProducerStatistics {
+        self.producer.statistics()
     }
 
     /// Begins a transaction. If the one before was dropped or has failed, it is aborted first; if its commit was not
@@ -281,7 +290,8 @@ impl Transaction<'_> {
         }
     }
 
-    /// Delivers all records and commits the transaction.
+    /// Delivers all records and commits the transaction. The call is not cancel-safe: after a cancellation, the
+    /// transaction may or may not commit, and [`finish`](TransactionalProducer::finish) ends it and returns its outcome.
     ///
     /// # Errors
     /// [`TransactionError::recovery`] says what to do. After [`Recovery::Retry`] the transaction may have been committed;

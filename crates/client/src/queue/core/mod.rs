@@ -48,6 +48,8 @@ pub struct Core {
     leaderless: Option<Retry>,
     refresh_at: Moment,
     deliveries_left: u64,
+    /// When the program last took or acknowledged a record.
+    active_at: Moment,
     phase: Phase,
     out: Output,
 }
@@ -116,6 +118,7 @@ impl Core {
             leaderless: None,
             refresh_at: Moment::default(),
             deliveries_left: config.deliveries_max,
+            active_at: Moment::default(),
             phase: Phase::Running,
             out: Output::default(),
         }
@@ -166,6 +169,7 @@ impl Core {
 
     /// Takes the oldest prefetched record whose lock is still valid.
     pub fn take(&mut self, now: Moment) -> Option<Prefetched> {
+        self.active_at = now;
         while self.deliveries_left > 0 {
             let buffering = self
                 .sessions
@@ -177,6 +181,10 @@ impl Core {
             }
         }
         None
+    }
+
+    pub fn buffered(&self) -> usize {
+        self.sessions.values().map(Session::buffered).sum()
     }
 
     pub fn take_failure(&mut self) -> Option<QueueError> {
@@ -202,6 +210,7 @@ impl Core {
     /// Queues an acknowledgement, or refuses it at once if the lock is lost. Sending it would make the broker refuse the
     /// partition's other acknowledgements as well.
     pub fn acknowledge(&mut self, now: Moment, ticket: Ticket, kind: Kind, waiter: u64) -> Outcome {
+        self.active_at = now;
         let session = self.sessions.get_mut(&ticket.node);
         let holder = session.filter(|session| session.lock_expiry(now, ticket).is_some());
         holder
@@ -277,6 +286,7 @@ impl Core {
         sessions.sort_by_key(|session| session.last_fetch);
         for session in sessions {
             let before = session.prefetched();
+            session.renew(now, self.active_at, &mut self.out);
             session.poll(now, (allowance.records_max <= room).then_some(allowance), &mut self.out);
             room -= session.prefetched() - before;
         }

@@ -18,6 +18,26 @@ use crate::queue::error::AcknowledgeError;
 /// A response that is overdue by this much triggers metadata refreshes, in case the partitions have a new leader.
 const OVERDUE_AFTER: Duration = Duration::from_millis(200);
 
+/// Buffered records are renewed each time this part of their lock duration has passed.
+const RENEW_PARTS: u32 = 3;
+/// A record is also renewed at its delivery, if this part of its lock duration has passed.
+const DELIVERY_PARTS: u32 = 10;
+/// After this long without a delivery or an acknowledgement, the program counts as stuck. The buffered locks then expire,
+/// so that other members get the records.
+pub(super) const IDLE_MAX: Duration = Duration::from_secs(300);
+
+/// Keeps the locks of the buffered records alive, because an expired lock uses up a delivery attempt. All buffered records
+/// come from one fetch, so they share a timer.
+#[derive(Debug, Default)]
+struct Renewal {
+    lock_duration: Duration,
+    filled_at: Moment,
+    /// When the buffered locks were acquired, or their last renewal was sent.
+    locked_at: Moment,
+    /// Records that were delivered with an old lock.
+    delivered: Vec<Ticket>,
+}
+
 #[derive(Debug)]
 pub(super) struct Session {
     node: NodeId,
@@ -31,6 +51,7 @@ pub(super) struct Session {
     /// The unacknowledged records, both buffered and delivered.
     locks: BTreeMap<(Key, Offset), Lock>,
     unsent: Acknowledgements,
+    renewal: Renewal,
     in_flight: Option<InFlight>,
     retry: Retry,
     /// Paces the fetches that must not wait at the broker.
@@ -75,6 +96,7 @@ impl Session {
             buffer: VecDeque::new(),
             locks: BTreeMap::new(),
             unsent: BTreeMap::new(),
+            renewal: Renewal::default(),
             in_flight: None,
             retry: Retry::new(config),
             probe_at: Moment::default(),
@@ -116,7 +138,44 @@ impl Session {
     /// Removes the first buffered record, and returns it unless its lock has expired.
     pub fn pop(&mut self, now: Moment) -> Option<Prefetched> {
         let first = self.buffer.pop_front()?;
+        if now.since(self.renewal.locked_at) >= self.renewal.lock_duration / DELIVERY_PARTS {
+            self.renewal.delivered.push(first.ticket);
+        }
         self.lock_expiry(now, first.ticket).map(|_| first)
+    }
+
+    pub fn buffered(&self) -> usize {
+        self.buffer.len()
+    }
+
+    /// Sends the renewals that are due. `active_at` is the time of the program's last delivery or acknowledgement.
+    ///
+    /// The renewals get a request of their own: a group may forbid them, and the broker would then refuse the other
+    /// acknowledgements of the partition too.
+    pub fn renew(&mut self, now: Moment, active_at: Moment, out: &mut Output) {
+        if self.in_flight.is_some() {
+            return;
+        }
+        let renewal = &mut self.renewal;
+        let mut tickets = std::mem::take(&mut renewal.delivered);
+        let is_wanted = !self.buffer.is_empty() && now.since(active_at.max(renewal.filled_at)) < IDLE_MAX;
+        let interval = (renewal.lock_duration / RENEW_PARTS).max(SHORT_WAIT);
+        if is_wanted && out.is_due(now, renewal.locked_at + interval) {
+            renewal.locked_at = now;
+            tickets.extend(self.buffer.iter().map(|buffered| buffered.ticket));
+        }
+        tickets.retain(|&ticket| self.lock_expiry(now, ticket).is_some());
+        let renewal = |ticket: Ticket| {
+            let range = Range {
+                first: ticket.offset,
+                last: ticket.offset,
+                kind: Kind::Renew,
+            };
+            ((ticket.key, ticket.offset), (range, Vec::new()))
+        };
+        if !tickets.is_empty() {
+            self.send(now, tickets.into_iter().map(renewal).collect(), None, out);
+        }
     }
 
     /// `None` if the lock is lost.
@@ -166,18 +225,23 @@ impl Session {
         } else if fetch.is_none() && self.unsent.is_empty() {
             return;
         }
+        let acknowledgements = std::mem::take(&mut self.unsent);
+        self.send(now, acknowledgements, fetch, out);
+    }
+
+    fn send(&mut self, now: Moment, sent: Acknowledgements, fetch: Option<Fetch>, out: &mut Output) {
         let id = out.next_id();
         if fetch.is_some() {
             self.last_fetch = id;
             self.registered.clone_from(&self.wanted);
         }
-        let acknowledgements = merged(&self.unsent);
+        let acknowledgements = merged(&sent);
         self.in_flight = Some(InFlight {
             id,
             sent: now,
             overdue: now + fetch.as_ref().map_or(Duration::ZERO, |fetch| fetch.wait_max) + OVERDUE_AFTER,
             reserved: fetch.as_ref().map_or(0, |fetch| fetch.records_max),
-            acknowledgements: std::mem::take(&mut self.unsent),
+            acknowledgements: sent,
         });
         let request = Request {
             epoch: self.epoch,
@@ -240,6 +304,8 @@ impl Session {
         if request.id != self.last_fetch {
             return;
         }
+        self.renewal.lock_duration = response.lock_duration;
+        (self.renewal.filled_at, self.renewal.locked_at) = (now, now);
         let mut failure = None;
         for (key, fetched) in response.fetched {
             match fetched {

@@ -224,6 +224,32 @@ fn an_inactive_consumer_does_not_use_up_delivery_attempts() {
 }
 
 #[test]
+fn buffered_locks_are_renewed_until_the_program_is_stuck() {
+    let mut scene = Scene::joined(&[ONE], u64::MAX);
+    scene.poll();
+    scene.step(response(ONE, 3, ErrorCode::None));
+    let renewal = |epoch, first, last| [send(ONE, epoch, &[range(first, last, Kind::Renew)], None)];
+    for epoch in 1..=4 {
+        assert_eq!(scene.after(LOCK / 3), renewal(epoch, 0, 2));
+        scene.step(response(ONE, 0, ErrorCode::None));
+    }
+    scene.after(LOCK / 5);
+    let first = scene.core.take(scene.now).unwrap();
+    assert_eq!((first.delivery_count, scene.poll()), (1, renewal(5, 0, 0).into()));
+    scene.step(response(ONE, 0, ErrorCode::None));
+    assert_eq!(scene.core.lock_expiry(scene.now, first.ticket), Some(scene.now + LOCK));
+    let stuck_at = scene.now + session::IDLE_MAX;
+    while scene
+        .after(LOCK / 3)
+        .iter()
+        .any(|effect| matches!(effect, Effect::Send(..)))
+    {
+        scene.step(response(ONE, 0, ErrorCode::None));
+    }
+    assert_eq!(scene.now, stuck_at);
+}
+
+#[test]
 fn brokers_take_turns_when_the_limit_is_too_small_to_share() {
     let mut scene = Scene::joined(&[ONE, TWO], 1);
     assert_eq!(scene.poll(), [send(ONE, 0, &[], fetch(&[KEY], 1, SHORT_WAIT))]);

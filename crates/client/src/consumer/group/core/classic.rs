@@ -114,6 +114,21 @@ impl Core {
         }
     }
 
+    /// Whether a cooperative member is between two generations, and reaches the next one without the program's help. It
+    /// keeps its partitions meanwhile, so a commit can wait for that generation.
+    pub(super) fn awaits_generation(&self) -> bool {
+        let is_joining = !matches!(self.classic.state, State::Preparing | State::Settling | State::Stable);
+        let is_member = self.classic.generation >= 0 && !self.classic.lost && self.failure.is_none();
+        is_joining && is_member && self.cooperative() && self.turns.is_empty()
+    }
+
+    /// Whether a commit that the coordinator has refused during a rebalance can be sent again in the next generation.
+    pub(super) fn keeps_partitions(&self) -> bool {
+        // A member that is preparing to join waits for its turns, and a turn may be waiting for this commit.
+        let is_held_up = !self.turns.is_empty() && !matches!(self.classic.state, State::Settling);
+        self.cooperative() && self.classic.generation >= 0 && !is_held_up
+    }
+
     pub(super) fn drive_classic(&mut self, now: Moment) {
         if self.subscription.is_none() || self.failure.is_some() {
             return;

@@ -106,14 +106,20 @@ impl Core {
         &mut self,
         now: Moment,
         waiter: Option<u64>,
-        offsets: BTreeMap<TopicPartition, CommittedOffset>,
+        mut offsets: BTreeMap<TopicPartition, CommittedOffset>,
     ) {
+        if self.identity().is_ok() || self.awaits_generation() {
+            for (partition, _) in offsets.extract_if(.., |key, _| self.former.contains(key)) {
+                tracing::info!(%partition, "a commit skips the offset of a partition that the group has taken away");
+            }
+        }
         if offsets.is_empty() && self.commits.is_empty() {
             return self.committed(waiter, Ok(()));
         }
         let identity = match self.identity() {
             // An empty commit completes once all earlier commits are done.
             _ if offsets.is_empty() => Identity::default(),
+            Err(_) if self.awaits_generation() => self.classic_identity(),
             Err(refusal) => return self.committed(waiter, Err(refusal)),
             Ok(identity) => identity,
         };
@@ -178,6 +184,7 @@ impl Core {
                     self.commit_done(Err(CommitError::RebalanceInProgress));
                     continue;
                 }
+                Err(_) if self.awaits_generation() => return,
                 Err(refusal) => {
                     self.commit_done(Err(refusal));
                     continue;
@@ -209,7 +216,10 @@ impl Core {
             }
             let cause = first.cause.clone();
             self.commits.asked = None;
-            self.commit_done(Err(CommitError::Unavailable { waited: allowed, cause }));
+            self.commit_done(Err(match self.awaits_generation() && cause.is_none() {
+                true => CommitError::RebalanceInProgress,
+                false => CommitError::Unavailable { waited: allowed, cause },
+            }));
         }
     }
 
@@ -267,7 +277,7 @@ impl Core {
                     if current {
                         self.rejoin_soon("offsets were committed while the group rebalances");
                     }
-                    return Verdict::Refused(CommitError::RebalanceInProgress);
+                    return self.during_rebalance();
                 }
                 ErrorCode::FencedInstanceId if identity.generation >= 0 && current => {
                     self.refuse(ErrorCode::FencedInstanceId);
@@ -280,7 +290,11 @@ impl Core {
                 | ErrorCode::GroupIdNotFound
                     if identity.generation >= 0 =>
                 {
-                    return Verdict::Refused(self.fallen_out(now, current, *code));
+                    return match current {
+                        true => Verdict::Refused(self.fallen_out(now, *code)),
+                        // The member has a newer identity by now, so nothing is lost.
+                        false => self.during_rebalance(),
+                    };
                 }
                 ErrorCode::GroupAuthorizationFailed => {
                     return Verdict::Refused(CommitError::Group(refused(*code, "")));
@@ -335,12 +349,15 @@ impl Core {
         }
     }
 
-    /// The coordinator does not know the identity that committed. If the member has a newer identity by now, nothing is
-    /// lost.
-    fn fallen_out(&mut self, now: Moment, current: bool, code: ErrorCode) -> CommitError {
-        if !current {
-            return CommitError::RebalanceInProgress;
+    fn during_rebalance(&self) -> Verdict {
+        match self.keeps_partitions() {
+            true => Verdict::Again,
+            false => Verdict::Refused(CommitError::RebalanceInProgress),
         }
+    }
+
+    /// The coordinator does not know the identity that committed.
+    fn fallen_out(&mut self, now: Moment, code: ErrorCode) -> CommitError {
         match self.config.group.group_protocol {
             GroupProtocol::Classic => self.start_over(now, code),
             // The next heartbeat gets the same error and handles it.

@@ -38,6 +38,11 @@ fn is_not_serving(code: ErrorCode) -> bool {
 }
 
 impl Core {
+    /// Whether a leave request is still open.
+    pub fn is_leaving(&self) -> bool {
+        !self.goodbyes.is_empty()
+    }
+
     /// Queues a leave request for the current member. If there is no coordinator at the moment, it goes to the next one.
     pub(super) fn say_goodbye(&mut self, reason: String) {
         let call = match self.config.group.group_protocol {

@@ -38,6 +38,7 @@ mod goodbye;
 mod questions;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod types;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -52,6 +53,7 @@ use self::consumer::Reconciler;
 use self::coordinator::Coordinator;
 use self::goodbye::Goodbye;
 use self::questions::{Question, Who};
+use self::topics::Refusals;
 use crate::consumer::config::GroupProtocol;
 use crate::consumer::error::GroupError;
 use crate::consumer::record::TopicPartition;
@@ -87,6 +89,9 @@ pub(in crate::consumer) struct Core {
     reconciler: Reconciler,
     /// The group's partitions that the program reads.
     owned: BTreeSet<TopicPartition>,
+    /// The partitions that the group has taken away. Their offsets belong to other members.
+    former: BTreeSet<TopicPartition>,
+    refusals: Refusals,
     turns: VecDeque<Turn>,
     failure: Option<GroupError>,
     /// Whether the program is inside `poll`, and when that last changed.
@@ -121,6 +126,8 @@ impl Core {
             classic: Classic::default(),
             reconciler: Reconciler::default(),
             owned: BTreeSet::new(),
+            former: BTreeSet::new(),
+            refusals: Refusals::default(),
             turns: VecDeque::new(),
             failure: None,
             polling: false,
@@ -229,6 +236,7 @@ impl Core {
         self.drive_commits(now);
         self.drive_questions(now);
         self.look_for_news(now);
+        self.notice_refused_topics(now);
         self.lose_after_failure();
     }
 
@@ -240,6 +248,7 @@ impl Core {
             self.auto_commit_at = now + self.config.group.auto_commit_interval.unwrap_or_default();
         }
         self.matching = Matching::default();
+        self.refusals = Refusals::after_subscribing(now);
         self.subscription = Some(subscription);
         self.failure = None;
     }
@@ -247,6 +256,7 @@ impl Core {
     fn leave(&mut self, waiter: u64, reason: String) {
         self.turns.clear();
         self.owned.clear();
+        self.former.clear();
         self.questions.retain(|question| question.who != Who::Begin);
         let member = self.subscription.take().is_some() && self.failure.is_none();
         self.failure = None;
@@ -287,7 +297,7 @@ impl Core {
         }
         tracing::warn!("the program has not polled for max_poll_interval: leaving the group until the next poll");
         self.idle = true;
-        // None of these has started, because turns are carried out only inside `poll`.
+        // The result of a turn that a cancelled call has begun is ignored.
         self.turns.clear();
         let reason = "the program did not poll within max_poll_interval".to_owned();
         self.say_goodbye(reason);
@@ -316,12 +326,14 @@ impl Core {
                 self.owned.retain(|key| !turn.partitions.contains(key));
                 self.reconciler.forget(&turn.partitions);
                 self.forget_questions(&turn.partitions);
+                self.former.extend(turn.partitions);
             }
             TurnKind::Assign => {
                 let ask: BTreeSet<_> = turn.partitions.difference(begun).cloned().collect();
                 let mut topics: Vec<Arc<str>> = turn.partitions.iter().map(|key| Arc::clone(&key.topic)).collect();
                 topics.dedup();
                 self.out.push(Effect::Want(topics));
+                self.former.retain(|key| !turn.partitions.contains(key));
                 self.owned.extend(turn.partitions);
                 if !ask.is_empty() {
                     self.ask(Moment::default(), Who::Begin, ask);

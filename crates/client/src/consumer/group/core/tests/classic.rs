@@ -322,3 +322,27 @@ fn a_pattern_is_matched_here() {
         ["join @-1 [range cooperative-sticky] t tea"]
     );
 }
+
+#[test]
+fn a_cooperative_commit_waits_for_the_generation_and_skips_what_has_moved() {
+    let mut bench = Bench::subscribed(cooperative());
+    let commit = |waiter| Event::Commit {
+        waiter,
+        offsets: offsets(&[("t", 0, 5), ("t", 1, 6)]),
+    };
+    bench.coordinator(1);
+    bench.answer("join", by("cooperative-sticky", joined(ErrorCode::None, 1, "n")));
+    bench.answer("sync", synced(ErrorCode::None, &[("t", 0), ("t", 1)]));
+    bench.turn();
+    bench.later(HEARTBEAT);
+    bench.answer("heartbeat", Response::Heartbeat(ErrorCode::RebalanceInProgress));
+    assert_eq!(bench.step(commit(1)), [""; 0]);
+    bench.answer("join", by("cooperative-sticky", joined(ErrorCode::None, 2, "n")));
+    assert_eq!(
+        bench.answer("sync", synced(ErrorCode::None, &[("t", 1)])),
+        ["commit m@2 t-0:5 t-1:6"]
+    );
+    assert_eq!(bench.answer("commit", Response::Committed(Vec::new())), ["1 stored"]);
+    assert_eq!(bench.turn().0, "revoke t-0");
+    assert_eq!(bench.step(commit(2)), ["commit m@2 t-1:6"]);
+}

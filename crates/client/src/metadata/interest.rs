@@ -1,0 +1,52 @@
+//! Keeps the topics of one producer, consumer or lookup in the client's metadata.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::Keeper;
+
+/// Dropping the value ends the interest in all its topics.
+pub(crate) struct Interest {
+    keeper: Arc<Keeper>,
+    topics: BTreeSet<Arc<str>>,
+}
+
+impl Interest {
+    pub fn new(keeper: Arc<Keeper>) -> Interest {
+        Interest {
+            keeper,
+            topics: BTreeSet::new(),
+        }
+    }
+
+    /// Returns whether the topic is new to this interest.
+    pub fn add(&mut self, topic: &Arc<str>) -> bool {
+        let is_new = self.topics.insert(Arc::clone(topic));
+        if is_new {
+            self.keeper.add_user(topic, false);
+        }
+        is_new
+    }
+
+    /// Like [`Interest::add`], and lets the next request create the topic if it is missing.
+    pub fn add_or_create(&mut self, topic: &Arc<str>) -> bool {
+        let is_new = self.topics.insert(Arc::clone(topic));
+        match is_new {
+            true => self.keeper.add_user(topic, true),
+            false => self.keeper.allow_creation(topic),
+        }
+        is_new
+    }
+
+    pub fn retain(&mut self, is_used: impl Fn(&str) -> bool) {
+        for topic in self.topics.extract_if(.., |topic| !is_used(topic)) {
+            self.keeper.remove_user(&topic);
+        }
+    }
+}
+
+impl Drop for Interest {
+    fn drop(&mut self) {
+        self.retain(|_| false);
+    }
+}
