@@ -83,6 +83,8 @@ pub struct Consumer {
     reader: Reader,
     /// The records that the current call is about to return.
     collected: Vec<ConsumerRecord>,
+    records_returned: u64,
+    bytes_returned: u64,
     /// In the topics that the program has assigned.
     interest: Interest,
     group: Option<Group>,
@@ -125,6 +127,8 @@ impl Consumer {
         let group = config.group.clone().map(|group| Group::start(&client, group, &shared));
         Consumer {
             collected: Vec::new(),
+            records_returned: 0,
+            bytes_returned: 0,
             interest: client.interest(),
             client,
             config,
@@ -342,8 +346,8 @@ impl Consumer {
             )
         };
         ConsumerStatistics {
-            records: self.reader.records_returned,
-            bytes: self.reader.bytes_returned,
+            records: self.records_returned,
+            bytes: self.bytes_returned,
             buffered_bytes: core.buffered_bytes(),
             assignments,
             partitions: core.assignment().into_iter().map(describe).collect(),

@@ -20,8 +20,6 @@ pub(super) struct Reader {
     decompressed_bytes_max: usize,
     open: Option<Open>,
     batch_bytes: usize,
-    pub records_returned: u64,
-    pub bytes_returned: u64,
 }
 
 /// A partly returned batch.
@@ -48,8 +46,6 @@ impl Reader {
             decompressed_bytes_max,
             open: None,
             batch_bytes: 0,
-            records_returned: 0,
-            bytes_returned: 0,
         }
     }
 
@@ -149,7 +145,7 @@ fn size(record: &ConsumerRecord) -> usize {
     length(&record.key) + length(&record.value) + headers
 }
 
-/// Limits for one call of [`Reader::collect`].
+/// Limits for one call of [`collect`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Room {
     pub records_max: usize,
@@ -157,46 +153,42 @@ pub(super) struct Room {
     pub bytes_max: usize,
 }
 
-impl Reader {
-    /// Appends the records that are ready to the empty `records`. Returns false if there are none, and no position has
-    /// moved. Does not wait, so it cannot be cancelled halfway.
-    pub fn collect(
-        &mut self,
-        now: Moment,
-        shared: &Shared,
-        room: Room,
-        records: &mut Vec<ConsumerRecord>,
-    ) -> Result<bool, ConsumeError> {
-        let mut core = shared.core();
-        if let Some(failure) = core.failure(now) {
-            shared.wake.notify_one();
-            return Err(failure);
-        }
-        let mut bytes = 0;
-        while records.len() < room.records_max && bytes < room.bytes_max {
-            let Some(lease) = core.lease() else { break };
-            let kept = records.len();
-            match MutexGuard::unlocked(&mut core, || self.read(&lease, room.records_max - kept, records)) {
-                Ok(read) if core.hand_out(&lease, read.position) => bytes += read.bytes,
-                // The position has not moved, so these records will be fetched again.
-                Ok(_) => records.truncate(kept),
-                // The next call finds the error again and reports it.
-                Err(_) if !records.is_empty() => break,
-                Err(cause) => {
-                    if let Some(failure) = core.damaged(now, &lease, cause) {
-                        shared.wake.notify_one();
-                        return Err(failure);
-                    }
+/// Appends the records that are ready to the empty `records`, and returns their size; `None` if there are none and no
+/// position has moved. `read` appends at most the given number of records from a batch.
+pub(super) fn collect(
+    now: Moment,
+    shared: &Shared,
+    room: Room,
+    records: &mut Vec<ConsumerRecord>,
+    mut read: impl FnMut(&Lease, usize, &mut Vec<ConsumerRecord>) -> Result<Read, BatchError>,
+) -> Result<Option<usize>, ConsumeError> {
+    let mut core = shared.core();
+    if let Some(failure) = core.failure(now) {
+        shared.wake.notify_one();
+        return Err(failure);
+    }
+    let mut bytes = 0;
+    while records.len() < room.records_max && bytes < room.bytes_max {
+        let Some(lease) = core.lease() else { break };
+        let kept = records.len();
+        match MutexGuard::unlocked(&mut core, || read(&lease, room.records_max - kept, records)) {
+            Ok(read) if core.hand_out(&lease, read.position) => bytes += read.bytes,
+            // The position has not moved, so these records will be fetched again.
+            Ok(_) => records.truncate(kept),
+            // The next call finds the error again and reports it.
+            Err(_) if !records.is_empty() => break,
+            Err(cause) => {
+                if let Some(failure) = core.damaged(now, &lease, cause) {
+                    shared.wake.notify_one();
+                    return Err(failure);
                 }
             }
         }
-        if core.take_room() {
-            shared.wake.notify_one();
-        }
-        self.records_returned += records.len() as u64;
-        self.bytes_returned += bytes as u64;
-        Ok(core.take_moved() || !records.is_empty())
     }
+    if core.take_room() {
+        shared.wake.notify_one();
+    }
+    Ok((core.take_moved() || !records.is_empty()).then_some(bytes))
 }
 
 #[cfg(test)]

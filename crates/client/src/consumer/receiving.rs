@@ -13,7 +13,7 @@ use klamm_types::Moment;
 use tokio::task::coop;
 
 use super::group::Polling;
-use super::reader::Room;
+use super::reader::{Room, collect};
 use super::{ConsumeError, Consumer, ConsumerRecord};
 use crate::error::MetadataError;
 
@@ -113,7 +113,10 @@ impl Consumer {
         // The waker is registered only before a wait, and the state is then checked once more.
         for is_registered in [false, true] {
             ready!(self.poll_turns(context))?;
-            if self.reader.collect(now, &self.shared, room, &mut self.collected)? {
+            let read = |lease: &_, room, records: &mut _| self.reader.read(lease, room, records);
+            if let Some(bytes) = collect(now, &self.shared, room, &mut self.collected, read)? {
+                self.records_returned += self.collected.len() as u64;
+                self.bytes_returned += bytes as u64;
                 return Poll::Ready(Ok(()));
             }
             if !is_registered {

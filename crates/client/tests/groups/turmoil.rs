@@ -230,12 +230,12 @@ async fn no_record_is_lost_and_no_group_stalls() {
         waiting: watch::Sender::new(0),
         is_struck: watch::Sender::new(false),
     };
+    let topic = fresh_topic(&client, "readme", PARTITIONS).await;
     let mut parts = Vec::new();
     for (protocol, assignor) in kinds {
         let scene = Scene::new(&client, protocol, "turmoil", PARTITIONS).await;
         parts.push(cancel_everything(scene, assignor, seed, &blow).boxed_local());
     }
-    let topic = fresh_topic(&client, "readme", PARTITIONS).await;
     let earliest = AlterConfig::Set {
         name: "share.auto.offset.reset".to_owned(),
         value: "earliest".to_owned(),

@@ -17,6 +17,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
+use crate::ProduceError;
 use crate::metadata::{Broker, Partition};
 use brokers::{Log, Wire};
 

@@ -22,15 +22,24 @@ fn filled(first: Bytes) -> Shared {
 /// Takes up to `records_max` records; `meanwhile` runs while a batch of partition 0 is being decoded.
 fn take(shared: &Shared, records_max: usize, meanwhile: impl Fn(&mut Core)) -> Result<Vec<(i32, i64)>, String> {
     let bytes_max = MIB;
-    let mut reader = Reader::new(MIB);
-    let collected = collect(NOW, shared, Room { records_max, bytes_max }, |lease, room, records| {
-        if lease.partition == tp(0) {
-            meanwhile(&mut shared.core());
-        }
-        reader.read(lease, room, records)
-    });
-    let taken = collected.map_err(|failure| failure.to_string())?.into_iter().flatten();
-    Ok(taken.map(|record| (record.partition.0, record.offset.0)).collect())
+    let (mut reader, mut taken) = (Reader::new(MIB), Vec::new());
+    let collected = collect(
+        NOW,
+        shared,
+        Room { records_max, bytes_max },
+        &mut taken,
+        |lease, room, records| {
+            if lease.partition == tp(0) {
+                meanwhile(&mut shared.core());
+            }
+            reader.read(lease, room, records)
+        },
+    );
+    collected.map_err(|failure| failure.to_string())?;
+    Ok(taken
+        .iter()
+        .map(|record| (record.partition.0, record.offset.0))
+        .collect())
 }
 
 fn move_leader(core: &mut Core) {

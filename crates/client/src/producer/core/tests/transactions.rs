@@ -1,6 +1,7 @@
 //! Transactions: partitions are added before their first batch, and the first failure ends everything that waits.
 
 use super::*;
+use crate::{BuildError, TopicPartition, TransactionError};
 
 fn identity(epoch: i16) -> Identity {
     Identity {
