@@ -20,8 +20,8 @@ pub struct QueueConfig {
     pub group_id: String,
     /// The most records to acquire ahead of `receive`, from all brokers together. Default 100. The consumer renews
     /// their locks, unless the program has neither received nor acknowledged a record for five minutes. Other members
-    /// cannot get these records meanwhile, and a crash or `close` costs each of them an attempt, so choose a small number
-    /// if jobs are slow.
+    /// cannot get these records meanwhile, and a crash costs each of them an attempt, so choose a small number if jobs
+    /// are slow.
     pub prefetch_records_max: usize,
     /// Default [`AcquireMode::RecordLimit`].
     pub acquire_mode: AcquireMode,

@@ -93,7 +93,8 @@ impl Exchange {
 
     pub async fn send(&self, connection: &Connection, request: &Request) -> Result<Response, Failure> {
         let Some(fetch) = &request.fetch else {
-            let message = self.acknowledge_request(request);
+            let is_klamm = connection.versions().choose(ApiKey::ManagePlan).is_some();
+            let message = self.acknowledge_request(request, is_klamm);
             return read_acknowledge(&connection.call_in(&message, VERSION, self.timeout()).await?);
         };
         let (message, timeout) = (
@@ -148,11 +149,14 @@ impl Exchange {
         }
     }
 
-    fn acknowledge_request(&self, request: &Request) -> ShareAcknowledgeRequest<'_> {
+    fn acknowledge_request(&self, request: &Request, is_klamm: bool) -> ShareAcknowledgeRequest<'_> {
         let batch = |range: &Range| share_acknowledge_request::AcknowledgementBatch {
             first_offset: range.first.0,
             last_offset: range.last.0,
-            acknowledge_types: vec![range.kind as i8],
+            acknowledge_types: vec![match range.kind {
+                Kind::Return if !is_klamm => Kind::Release,
+                kind => kind,
+            } as i8],
         };
         let named = by_topic(request.acknowledgements.keys(), |key| AcknowledgePartition {
             partition_index: key.1.0,

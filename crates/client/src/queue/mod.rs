@@ -145,8 +145,8 @@ impl QueueConsumer {
     }
 
     /// Sends the outstanding acknowledgements, releases all other records and leaves the group. Deliveries that the
-    /// program still holds lose their locks. Dropping the consumer, or cancelling this call, does the same in the
-    /// background.
+    /// program still holds lose their locks. Klamm does not count an attempt for the prefetched records; Kafka does.
+    /// Dropping the consumer, or cancelling this call, does the same in the background, and blocks for at most 100 ms.
     ///
     /// # Errors
     /// An accept or reject that was still outstanding was not confirmed.
@@ -173,6 +173,14 @@ impl Stream for QueueConsumer {
 
 impl Drop for QueueConsumer {
     fn drop(&mut self) {
+        let (on_exit, exited) = std::sync::mpsc::channel();
+        let mut state = self.shared.state.lock();
+        let waits = state.core.buffered() > 0 && self.shared.client.is_in_background();
+        state.on_exit = Some(on_exit);
+        drop(state);
         self.begin_closing();
+        if waits {
+            crate::background::wait_for_exit(&exited);
+        }
     }
 }

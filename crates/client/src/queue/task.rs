@@ -4,7 +4,7 @@
 //! shared connections.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 
 use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use futures_util::stream::FuturesUnordered;
@@ -34,6 +34,8 @@ pub(super) struct State {
     pub core: Core,
     waiters: BTreeMap<u64, oneshot::Sender<Outcome>>,
     last_waiter: u64,
+    /// The task drops this sender when the consumer has closed.
+    pub on_exit: Option<mpsc::Sender<()>>,
 }
 
 impl Shared {
@@ -44,6 +46,7 @@ impl Shared {
                 core,
                 waiters: BTreeMap::new(),
                 last_waiter: 0,
+                on_exit: None,
             }),
             wake: Notify::new(),
             ready: AtomicWaker::new(),
@@ -117,6 +120,7 @@ impl Task {
                 self.perform(effect);
             }
             if let Some(outcome) = closed {
+                shared.state.lock().on_exit = None;
                 return outcome;
             }
             event = tokio::select! {

@@ -99,3 +99,17 @@ async fn a_limited_consumer_leaves_the_other_records_untouched() {
         Err(QueueError::BadSetting { .. })
     ));
 }
+
+#[tokio::test]
+async fn restarts_cost_the_prefetched_records_no_attempt() {
+    let client = client().await;
+    let (topic, config) = filled(&client, 1, 20).await;
+    let is_klamm = std::env::var("KLAMM_TEST_BOOTSTRAP").is_err();
+    // Kafka counts each return as an attempt.
+    for offset in 0..if is_klamm { 7 } else { 1 } {
+        let mut queue = client.queue_consumer([&topic], config.clone()).unwrap();
+        expect(&mut queue, (offset, 1)).await.accept().await.unwrap();
+        assert!(queue.statistics().buffered_records > 0);
+        queue.close().await.unwrap();
+    }
+}

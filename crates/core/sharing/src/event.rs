@@ -165,6 +165,8 @@ impl AcknowledgementBatch {
     pub const RELEASE: i8 = 2;
     pub const REJECT: i8 = 3;
     pub const RENEW: i8 = 4;
+    /// Specific to Klamm: the client has prefetched the records, but its program never saw them. The delivery does not count.
+    pub const RETURN: i8 = 100;
 }
 
 /// The result of [`Effect::Read`], with the limits of the fetch.

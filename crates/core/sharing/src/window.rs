@@ -67,6 +67,16 @@ impl Span {
         matches!(self.state, State::Available { after } if after <= committed) && !self.is_blocked
     }
 
+    /// Unlocks the records without counting their delivery. The stored state omits that delivery, so it stays valid.
+    pub fn undo_delivery(&mut self) {
+        self.state = State::Available {
+            after: Change::default(),
+        };
+        if !is_planted(Bug::CountUnsentDelivery) {
+            self.delivery_count -= 1;
+        }
+    }
+
     pub fn finish(&mut self) {
         (self.state, self.delivery_count, self.delivery_size) = (State::Finished, 0, 0);
         self.is_blocked = false;

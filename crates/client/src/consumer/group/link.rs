@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -23,9 +22,6 @@ use crate::consumer::task::Shared;
 use crate::error::{MetadataError, RequestError};
 use crate::metadata::{Broker, Interest};
 use crate::net::Connection;
-
-/// How long dropping a consumer may block. A coordinator that works answers within a few milliseconds.
-const DROP_WAIT_MAX: Duration = Duration::from_millis(100);
 
 pub(super) struct Link {
     client: Client,
@@ -110,8 +106,7 @@ impl Link {
         self.step_in(&mut state, Event::Subscribe(subscription));
     }
 
-    /// Leaves the group without a commit, and ends the task. A program that returns an error from `main` exits right
-    /// after this call, so the call waits briefly for the coordinator's response.
+    /// Leaves the group without a commit, and ends the task. Waits briefly for the coordinator's response.
     pub fn leave_after_drop(&self) {
         let (on_exit, exited) = mpsc::channel();
         let mut state = self.state.lock();
@@ -121,7 +116,7 @@ impl Link {
         let waits = state.core.is_leaving() && self.client.is_in_background();
         drop(state);
         if waits {
-            let _ = exited.recv_timeout(DROP_WAIT_MAX);
+            crate::background::wait_for_exit(&exited);
         }
     }
 

@@ -146,7 +146,9 @@ impl Core {
     /// Returns the effects that are due, and the time of the next poll if nothing happens before.
     pub fn poll(&mut self, now: Moment) -> (Vec<Effect>, Option<Moment>) {
         if self.phase == Phase::ClosingSessions {
-            self.sessions.values_mut().for_each(|session| session.release_all(now));
+            for session in self.sessions.values_mut() {
+                session.release_all(now, &mut self.out);
+            }
         }
         self.abandon_former_leaders(now);
         self.poll_sessions(now);

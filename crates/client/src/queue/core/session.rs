@@ -164,17 +164,18 @@ impl Session {
             renewal.locked_at = now;
             tickets.extend(self.buffer.iter().map(|buffered| buffered.ticket));
         }
+        self.send_apart(now, tickets, Kind::Renew, out);
+    }
+
+    /// Acknowledges the records that are still locked, in a request without other acknowledgements.
+    fn send_apart(&mut self, now: Moment, mut tickets: Vec<Ticket>, kind: Kind, out: &mut Output) {
         tickets.retain(|&ticket| self.lock_expiry(now, ticket).is_some());
-        let renewal = |ticket: Ticket| {
-            let range = Range {
-                first: ticket.offset,
-                last: ticket.offset,
-                kind: Kind::Renew,
-            };
-            ((ticket.key, ticket.offset), (range, Vec::new()))
+        let acknowledgement = |Ticket { key, offset, .. }| {
+            let (first, last) = (offset, offset);
+            ((key, offset), (Range { first, last, kind }, Vec::new()))
         };
         if !tickets.is_empty() {
-            self.send(now, tickets.into_iter().map(renewal).collect(), None, out);
+            self.send(now, tickets.into_iter().map(acknowledgement).collect(), None, out);
         }
     }
 
@@ -199,8 +200,19 @@ impl Session {
         waiters.extend(waiter);
     }
 
-    pub fn release_all(&mut self, now: Moment) {
-        self.buffer.clear();
+    /// Returns the buffered records after the program's acknowledgements, and releases the delivered records. An older
+    /// broker refuses the return, and releases those records when the session ends.
+    pub fn release_all(&mut self, now: Moment, out: &mut Output) {
+        if !self.buffer.is_empty() {
+            if self.in_flight.is_some() || !self.unsent.is_empty() {
+                return;
+            }
+            let unseen = Vec::from_iter(self.buffer.drain(..).map(|buffered| buffered.ticket));
+            self.send_apart(now, unseen.clone(), Kind::Return, out);
+            for ticket in unseen {
+                self.locks.remove(&(ticket.key, ticket.offset));
+            }
+        }
         for (place, lock) in std::mem::take(&mut self.locks) {
             if now < lock.expires {
                 self.acknowledge(place, Kind::Release, None);

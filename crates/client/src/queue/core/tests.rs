@@ -317,6 +317,24 @@ fn locks_outlive_the_assignment_and_a_fenced_member_rejoins() {
 }
 
 #[test]
+fn closing_returns_the_records_that_the_program_never_saw() {
+    let mut scene = Scene::joined(&[ONE], u64::MAX);
+    scene.poll();
+    scene.step(response(ONE, 4, ErrorCode::None));
+    let [accepted, _held] = [(); 2].map(|()| scene.core.take(scene.now).unwrap().ticket);
+    scene.acknowledge(accepted, Kind::Accept).unwrap();
+    scene.core.close();
+    assert_eq!(scene.poll(), [send(ONE, 1, &[range(0, 0, Kind::Accept)], None)]);
+    let returned = send(ONE, 2, &[range(2, 3, Kind::Return)], None);
+    assert_eq!(
+        scene.step(response(ONE, 0, ErrorCode::None)),
+        [settle(0, Ok(())), returned]
+    );
+    let released = send(ONE, -1, &[range(1, 1, Kind::Release)], None);
+    assert_eq!(scene.step(response(ONE, 0, ErrorCode::InvalidRequest)), [released]);
+}
+
+#[test]
 fn closing_acknowledges_and_releases_before_it_leaves() {
     for (code, outcome) in [
         (ErrorCode::None, Ok(())),

@@ -85,6 +85,8 @@ pub enum Kind {
     Release = 2,
     Reject = 3,
     Renew = 4,
+    /// Specific to Klamm: like `Release`, but the delivery does not count as an attempt.
+    Return = 100,
 }
 
 /// An acknowledgement of consecutive offsets, including `last`.

@@ -146,6 +146,7 @@ impl SharePartition {
                     release(span, self.now, self.store.change(), &self.settings, &mut self.counters);
                     self.counters.released += records;
                 }
+                Batch::RETURN => span.undo_delivery(),
                 Batch::REJECT => {
                     span.state = State::Archiving {
                         cause: Cause::Rejected,
@@ -189,7 +190,7 @@ fn check_form(batches: &[Batch]) -> Result<(), Refusal> {
         if batch
             .types
             .iter()
-            .any(|kind| !(Batch::GAP..=Batch::RENEW).contains(kind))
+            .any(|kind| !matches!(*kind, Batch::GAP..=Batch::RENEW | Batch::RETURN))
         {
             return invalid_request("An acknowledgement type is unknown.");
         }

@@ -132,12 +132,7 @@ impl SharePartition {
         for acquired in unsent {
             for span in self.window.select(&acquired.offsets) {
                 if span.is_held_by(member) && span.delivery_count == acquired.delivery_count {
-                    span.state = State::Available {
-                        after: Change::default(),
-                    };
-                    if !is_planted(Bug::CountUnsentDelivery) {
-                        span.delivery_count -= 1;
-                    }
+                    span.undo_delivery();
                 }
             }
         }

@@ -1,10 +1,15 @@
 //! The Rust client's queue consumer with backoff and key order, and beside a member that dies.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use klamm_client::admin::{AlterConfig, NewTopic};
-use klamm_client::{Client, ClientConfig, ProducerConfig, ProducerRecord, QueueConfig, QueueConsumer, QueueDelivery};
+use klamm_client::{
+    ByteStream, Client, ClientConfig, Connecting, Connector, ProducerConfig, ProducerRecord, QueueConfig,
+    QueueConsumer, QueueDelivery,
+};
 use klamm_testkit::Cluster;
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::support::{TOPIC, WAIT, until};
@@ -70,6 +75,16 @@ async fn a_failing_key_waits_alone() {
     cluster.stop().await;
 }
 
+/// With a connector, all tasks of a client run on the caller's runtime, and die with it.
+struct PlainTcp;
+
+impl Connector for PlainTcp {
+    fn connect(&self, host: &str, port: u16) -> Connecting {
+        let address = (host.to_owned(), port);
+        Box::pin(async move { Ok(Box::new(TcpStream::connect(address).await?) as Box<dyn ByteStream>) })
+    }
+}
+
 /// The wait for a record is shorter than the session timeout.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_partition_of_a_dead_member_is_lent() {
@@ -79,7 +94,7 @@ async fn the_partition_of_a_dead_member_is_lent() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let config = ClientConfig::new(cluster.bootstrap());
     runtime.spawn(async move {
-        let client = Client::connect(config).await.unwrap();
+        let client = Client::start_over(config, Arc::new(PlainTcp)).unwrap();
         let _victim = client.queue_consumer([TOPIC], QueueConfig::new(GROUP)).unwrap();
         std::future::pending::<()>().await;
     });

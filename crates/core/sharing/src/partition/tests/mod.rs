@@ -22,6 +22,7 @@ const ACCEPT: i8 = AcknowledgementBatch::ACCEPT;
 const RELEASE: i8 = AcknowledgementBatch::RELEASE;
 const REJECT: i8 = AcknowledgementBatch::REJECT;
 const RENEW: i8 = AcknowledgementBatch::RENEW;
+const RETURN: i8 = AcknowledgementBatch::RETURN;
 
 const SETTINGS: Settings = Settings {
     lock_duration: Duration::from_secs(30),

@@ -36,10 +36,11 @@ enum Action {
 
 fn action() -> impl Strategy<Value = Action> {
     let mode = prop_oneof![Just(AcquireMode::BatchOptimized), Just(AcquireMode::RecordLimit)];
+    let kind = prop_oneof![5 => 0..=RENEW, 1 => Just(RETURN)];
     prop_oneof![
         3 => (1..8).prop_map(Action::Append),
         8 => (0..3usize, 1..9u32, mode).prop_map(|(member, records_max, mode)| Action::Fetch { member, records_max, mode }),
-        8 => (0..WINDOW, prop::collection::vec(0..=RENEW, 1..5)).prop_map(|(skip, types)| Action::Acknowledge { skip, types }),
+        8 => (0..WINDOW, prop::collection::vec(kind, 1..5)).prop_map(|(skip, types)| Action::Acknowledge { skip, types }),
         2 => (0..3usize).prop_map(Action::Leave),
         2 => (1..30u64).prop_map(Action::Pass),
         1 => (0..4usize).prop_map(Action::Delete),
@@ -83,7 +84,8 @@ fn acknowledge(leader: &mut Leader, records: &mut [Record], first: usize, types:
     assert_eq!(leader.answer().unwrap().is_ok(), is_valid);
     for (record, &kind) in records.iter_mut().skip(first).zip(types).filter(|_| is_valid) {
         record.lock = (kind == RENEW).then_some((member, leader.now + SETTINGS.lock_duration));
-        record.is_finished = kind != RENEW && (kind != RELEASE || record.deliveries == LIMIT);
+        record.is_finished = !matches!(kind, RENEW | RETURN) && (kind != RELEASE || record.deliveries == LIMIT);
+        record.deliveries -= i16::from(kind == RETURN);
     }
 }
 
