@@ -1,5 +1,6 @@
 //! The records that a consumer returns.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
@@ -55,7 +56,7 @@ impl ConsumerRecord {
 ///
 /// assert_eq!(TopicPartition::new("orders", 3).to_string(), "orders-3");
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct TopicPartition {
     pub topic: Arc<str>,
     pub partition: PartitionId,
@@ -67,6 +68,24 @@ impl TopicPartition {
             topic: topic.into(),
             partition: PartitionId(partition),
         }
+    }
+}
+
+/// By topic, and then by partition.
+impl Ord for TopicPartition {
+    #[inline]
+    fn cmp(&self, other: &TopicPartition) -> Ordering {
+        // `recv` looks up a partition for each record, and the partitions of a topic usually share its name.
+        if Arc::ptr_eq(&self.topic, &other.topic) {
+            return self.partition.cmp(&other.partition);
+        }
+        (&self.topic, self.partition).cmp(&(&other.topic, other.partition))
+    }
+}
+
+impl PartialOrd for TopicPartition {
+    fn partial_cmp(&self, other: &TopicPartition) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 

@@ -134,24 +134,33 @@ impl Core {
     /// each.
     pub fn lease(&mut self) -> Option<Lease> {
         loop {
-            let from_turn = self.turn.as_ref().and_then(|turn| self.ready.range(turn..).next());
-            let key = from_turn.or_else(|| self.ready.first())?.clone();
-            let partition = self.partitions.get(&key)?;
+            let (key, partition) = self.next_ready()?;
+            let key = key.clone();
             let (first, position) = (partition.buffer.front()?, partition.position?);
             if first.visibility == Visibility::Shown && first.batch.next_offset() > position.offset {
-                if self.turn.as_ref() != Some(&key) {
-                    self.turn = Some(key.clone());
-                }
-                return Some(Lease {
+                let lease = Lease {
                     id: first.id,
                     partition: key,
                     position: position.offset,
                     batch: first.batch.clone(),
-                });
+                };
+                if self.turn.as_ref() != Some(&lease.partition) {
+                    self.turn = Some(lease.partition.clone());
+                }
+                return Some(lease);
             }
             self.pass(&key);
             self.moved = true;
         }
+    }
+
+    /// The partition whose turn it is, or else the next one with buffered batches.
+    fn next_ready(&self) -> Option<(&TopicPartition, &Partition)> {
+        let current = self.turn.as_ref().and_then(|turn| self.partitions.get_key_value(turn));
+        current.filter(|(_, partition)| partition.has_ready()).or_else(|| {
+            let from_turn = self.turn.as_ref().and_then(|turn| self.ready.range(turn..).next());
+            self.partitions.get_key_value(from_turn.or_else(|| self.ready.first())?)
+        })
     }
 
     /// Moves the position to `to`, so that the leased records below it may be returned. False if the batch was
