@@ -16,7 +16,7 @@ struct Entry {
     /// The number of producers, consumers and lookups that use the topic.
     users: usize,
     last_used: Instant,
-    /// The program has looked the topic up and may be watching it, so the topic stays for as long as it exists.
+    /// The program may be watching a topic that it has looked up, so requests name the topic until it is deleted.
     is_pinned: bool,
     may_create: bool,
 }

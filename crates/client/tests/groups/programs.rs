@@ -1,4 +1,4 @@
-//! What ordinary programs do to a consumer: they drop it, block its thread, misspell a topic and fail on a record.
+//! Consumers in programs that drop them, block their threads, misspell a topic or fail on a record.
 
 use std::future::pending;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! and the documentation contains them as a table.
 //!
 //! Clients change their behaviour depending on the list. An API is therefore listed only when all of it works, or when
-//! Klamm refuses it as a Kafka broker without that feature would.
+//! Klamm returns the same error as a Kafka broker that has the feature disabled.
 
 use klamm_wire::{ApiKey, VersionRange};
 

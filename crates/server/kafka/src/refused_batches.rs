@@ -2,7 +2,7 @@
 //!
 //! A producer sends several batches without waiting. If the first is refused because the partition is unknown, and the
 //! metadata arrives before the second, the leader would accept the second: a new producer may start at any sequence. The
-//! leader never saw the first batch, so the connection remembers it. A batch that was refused as a prompt
+//! leader never saw the first batch, so the connection remembers that batch. A batch that was refused as a prompt
 //! ([`crate::prompts`]) is remembered for the same reason.
 
 use std::collections::BTreeMap;

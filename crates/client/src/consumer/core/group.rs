@@ -71,7 +71,7 @@ impl Core {
     }
 
     /// Marks the records below `offset` as processed. Returns false if the partition is not assigned, or has not
-    /// returned those records since it was assigned.
+    /// returned those records since its assignment.
     pub fn store(&mut self, key: &TopicPartition, offset: &CommittedOffset) -> bool {
         let Some(partition) = self.partitions.get_mut(key) else {
             return false;

@@ -57,7 +57,7 @@ pub(in crate::consumer) struct Group {
     config: GroupConfig,
     link: Arc<Link>,
     listener: Option<SharedListener>,
-    /// The turn that a call has begun. The next call continues it if that call was cancelled.
+    /// The unfinished turn. After a cancelled call, the next call continues this turn.
     progress: Option<Progress>,
     assignments: u64,
     /// Wakes a waiting stream in time for `max_poll_interval`.

@@ -18,7 +18,7 @@ pub fn is_private_key(key: &Bytes) -> bool {
     }
 }
 
-/// The key of a tombstone that can stand in for a private record: every tool parses it, and it deletes nothing.
+/// The key of the tombstone that stands in for a private record. Every tool can parse this key, and no group uses it.
 pub fn placeholder_key() -> Bytes {
     let key = GroupMetadataKey {
         group: PLACEHOLDER_GROUP,

@@ -18,7 +18,7 @@ const ROUND_INTERVAL_MIN: Duration = Duration::from_secs(30);
 /// By then every client has refreshed its metadata by itself, unless it has raised `metadata.max.age.ms`.
 const LIFETIME: Duration = Duration::from_secs(300);
 
-/// What a silent broker did before it was fenced.
+/// The partitions that a silent broker led, and whether the broker was a group coordinator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Duties {
     led: BTreeSet<TopicPartition>,
