@@ -23,6 +23,7 @@ use crate::readme;
 use crate::support::{client, fresh_topic, read_all};
 
 const PARTITIONS: i32 = 4;
+const ROUNDS_AHEAD: i64 = 10;
 /// The longest time that a call gets before it is cancelled.
 const PATIENCE_MICROS: u64 = 4000;
 
@@ -74,18 +75,18 @@ async fn read_hastily(mut consumer: Consumer, seed: u64, seen: &Mutex<Seen>, is_
             .for_each(|record| seen.lock().note("any", record));
         tokio::task::yield_now().await;
     }
-    hastily(random, consumer.unsubscribe()).await;
+    hastily(random, consumer.unsubscribe()).await.transpose().unwrap();
     consumer.close().await.unwrap();
 }
 
 /// Sends rounds of one record per partition until `is_done`, and returns their number. A cancelled send is repeated.
-async fn write_hastily(client: &Client, topic: &str, seed: u64, is_done: impl Fn() -> bool) -> i64 {
+async fn write_hastily(client: &Client, topic: &str, seed: u64, is_done: impl AsyncFn(i64) -> bool) -> i64 {
     let (producer, random) = (
         client.producer_builder().build().unwrap(),
         &mut StdRng::seed_from_u64(seed),
     );
     let mut rounds = 0;
-    while !is_done() {
+    while !is_done(rounds).await {
         for partition in 0..PARTITIONS {
             let record = ProducerRecord::to(topic).partition(partition).value(rounds.to_string());
             while hastily(random, producer.send(record.clone()))
@@ -161,7 +162,7 @@ async fn cancel_everything(scene: Scene, assignor: Assignor, seed: u64, blow: &B
         *stage.lock() = 2;
     };
     let writer = async {
-        let rounds = write_hastily(&scene.client, &scene.topic, seed, || *stage.lock() > 1).await;
+        let rounds = write_hastily(&scene.client, &scene.topic, seed, async |_| *stage.lock() > 1).await;
         *end.lock() = Some(rounds);
     };
     tokio::join!(read_hastily(join("one"), seed, &seen, has_read_all), visitor, writer);
@@ -202,7 +203,13 @@ async fn run_the_readme(client: &Client, topic: &str, seed: u64, blow: &Blow) {
         .await
     };
     let all_processed = async {
-        let count = (write_hastily(client, topic, seed, || *has_joined.lock()).await * i64::from(PARTITIONS)) as usize;
+        // A worker waits for a sync per job. On a busy machine, a backlog would take minutes to clear.
+        let is_done = async |rounds| {
+            let due = (rounds - ROUNDS_AHEAD) * i64::from(PARTITIONS);
+            done.subscribe().wait_for(|all| all.len() as i64 >= due).await.unwrap();
+            *has_joined.lock()
+        };
+        let count = (write_hastily(client, topic, seed, is_done).await * i64::from(PARTITIONS)) as usize;
         for processed in [&billed, &done] {
             processed.subscribe().wait_for(|all| all.len() == count).await.unwrap();
         }

@@ -59,6 +59,8 @@ pub(in crate::consumer) struct Group {
     listener: Option<SharedListener>,
     /// The unfinished turn. After a cancelled call, the next call continues this turn.
     progress: Option<Progress>,
+    /// The response to the leave request, and the result of the last commit. A cancelled call leaves both to the next.
+    farewell: Option<(oneshot::Receiver<Settled>, Result<(), CommitError>)>,
     assignments: u64,
     /// Wakes a waiting stream in time for `max_poll_interval`.
     reminder: Option<Pin<Box<Sleep>>>,
@@ -148,6 +150,7 @@ impl Group {
             link,
             listener: None,
             progress: None,
+            farewell: None,
             assignments: 0,
             reminder: None,
             paused: BTreeSet::new(),

@@ -76,26 +76,31 @@ impl Consumer {
     #[inline(never)]
     pub(super) fn leave<'a>(&'a mut self, reason: &'a str) -> BoxFuture<'a, Result<(), CommitError>> {
         Box::pin(async move {
+            let mut has_left_here = false;
             loop {
-                let Some(group) = &self.group else { return Ok(()) };
+                let Some(group) = &mut self.group else { return Ok(()) };
+                if let Some((left, _)) = &mut group.farewell {
+                    // The core gives up earlier. This only counts if its task has ended.
+                    let _ = tokio::time::timeout(LEAVE_MAX, left).await;
+                    // After a cancelled call, the program may have read more records, which need another commit.
+                    if let Some((_, committed)) = group.farewell.take()
+                        && !group.link.look(|core| core.is_subscribed())
+                        && (committed.is_err() || has_left_here)
+                    {
+                        return committed;
+                    }
+                }
                 if group.progress.is_none() {
                     self.begin_leaving(reason);
                 }
-                let Some(Ended {
+                if let Some(Ended {
                     committed,
                     left: Some(left),
                 }) = poll_fn(|context| self.poll_progress(context)).await
-                else {
-                    continue;
-                };
-                // The core gives up earlier. This only counts if its task has ended.
-                let _ = tokio::time::timeout(LEAVE_MAX, left).await;
-                if self
-                    .group
-                    .as_ref()
-                    .is_none_or(|group| !group.link.look(|core| core.is_subscribed()))
+                    && let Some(group) = &mut self.group
                 {
-                    return committed;
+                    group.farewell = Some((left, committed));
+                    has_left_here = true;
                 }
             }
         })

@@ -373,7 +373,9 @@ impl Core {
     pub(super) fn abandon_classic(&mut self) {
         match &mut self.classic.state {
             State::Joining { asked } => *asked = None,
-            State::Syncing { .. } => self.classic.state = State::Out,
+            // A generation is stored only with its assignment. The next coordinator would refuse the SyncGroup request
+            // with ILLEGAL_GENERATION, and a cooperative member would lose its partitions without a commit.
+            State::Assigning(_) | State::Syncing { .. } => self.classic.state = State::Out,
             _ => {}
         }
         self.classic.heartbeat = None;

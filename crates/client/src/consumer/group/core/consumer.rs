@@ -185,9 +185,14 @@ impl Core {
         let told = subscription.told();
         let mut after = self.reconciler.known.clone();
         let subscription = (after.subscription.as_ref() != Some(&told)).then_some(told);
-        let owned = self.owned_by_id();
-        let settled = self.turns.is_empty();
-        let owned = (settled && after.owned.as_ref() != Some(&owned)).then_some(owned);
+        let owned = if self.turns.is_empty() {
+            Some(self.owned_by_id()).filter(|owned| after.owned.as_ref() != Some(owned))
+        } else {
+            // The last response is lost, and may have raised the epoch. The coordinator accepts the previous epoch only
+            // together with the member's partitions.
+            let held = self.reconciler.ids.iter().map(|(key, &id)| (id, key.partition.0));
+            after.subscription.is_none().then(|| held.collect())
+        };
         let news = joins || subscription.is_some() || owned.is_some();
         let due = if news {
             self.reconciler.retry_at

@@ -346,3 +346,15 @@ fn a_cooperative_commit_waits_for_the_generation_and_skips_what_has_moved() {
     assert_eq!(bench.turn().0, "revoke t-0");
     assert_eq!(bench.step(commit(2)), ["commit m@2 t-1:6"]);
 }
+
+#[test]
+fn a_leader_whose_coordinator_dies_before_the_assignment_joins_again() {
+    let mut bench = Bench::subscribed(config(GroupProtocol::Classic));
+    bench.coordinator(1);
+    bench.answer("join", joined(ErrorCode::None, 2, "m"));
+    bench.later(HEARTBEAT);
+    bench.outcome("heartbeat", lost());
+    bench.later(HEARTBEAT);
+    bench.answer("topics", facts(&[("t", 2)]));
+    assert_eq!(bench.coordinator(2), ["join m@-1 [range cooperative-sticky] t"]);
+}

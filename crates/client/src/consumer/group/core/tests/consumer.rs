@@ -191,3 +191,13 @@ fn a_program_that_does_not_poll_leaves_and_comes_back() {
     bench.step(Event::Tick);
     bench.takes_turn("lose t-0 t-1", &["beat me@0 wants t owns"]);
 }
+
+#[test]
+fn a_heartbeat_after_a_lost_response_lists_the_partitions_even_during_a_turn() {
+    let mut bench = member();
+    bench.answer("beat", beat(ErrorCode::None, 2, Some(&[0, 1])));
+    bench.later(INTERVAL);
+    bench.outcome("beat", lost());
+    bench.later(INTERVAL);
+    assert_eq!(bench.coordinator(2), ["beat me@2 wants t owns 0 1"]);
+}
