@@ -37,6 +37,31 @@ jobs:
           name: logs
           path: target/gate/logs
 
+  macos:
+    if: github.event_name != 'schedule'
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.12"
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: cargo test --package klamm-os
+      - run: pip install . pytest confluent-kafka
+      - run: klamm demo
+      - run: klamm check --input orders --output invoices --guarantee exactly-once -- python docs/examples/transactional.py
+      - run: pytest test_api.py
+        working-directory: tests/packages/python
+      - run: |
+          cp -R tests/packages/node "$RUNNER_TEMP/project"
+          cd "$RUNNER_TEMP/project"
+          npm init --yes
+          npm install "$GITHUB_WORKSPACE" kafkajs
+          node --test api.test.mjs
+
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 20

@@ -9,6 +9,7 @@ use crate::files::{read, root, tracked};
 /// Each crate with those of ours that it may use, without `klamm-`. A row may only name crates of the rows above it.
 const ALLOWED: &[(&str, &str)] = &[
     ("klamm-types", ""),
+    ("klamm-os", ""),
     ("klamm-record", "types"),
     ("klamm-wire", "types"),
     ("klamm-metadata-records", "types"),
@@ -37,7 +38,7 @@ const ALLOWED: &[(&str, &str)] = &[
         "types record wire metadata-records metadata coordinator mirroring tiering",
     ),
     ("klamm-kafka-settings", "text metadata"),
-    ("klamm-log", "types record"),
+    ("klamm-log", "os types record"),
     ("klamm-bucket", "http-client text"),
     (
         "klamm-partition",
@@ -49,15 +50,15 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     (
         "klamm-broker",
-        "types record metadata-records proto metadata replication hosting sharing coordinator tiering log bucket partition security trace transport",
+        "os types record metadata-records proto metadata replication hosting sharing coordinator tiering log bucket partition security trace transport",
     ),
     (
         "klamm-kafka",
-        "types record wire metadata-records security metadata sharing coordinator trace transport broker",
+        "os types record wire metadata-records security metadata sharing coordinator trace transport broker",
     ),
     (
         "klamm-node",
-        "types metadata-records text security proto metadata replication coordinator kafka-settings tiering trace transport log bucket controller broker",
+        "os types metadata-records text security proto metadata replication coordinator kafka-settings tiering trace transport log bucket controller broker",
     ),
     ("klamm-serdes", ""),
     ("klamm-client", "types record wire http-client text security serdes"),
@@ -73,7 +74,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-console", "types client serdes registry"),
     (
         "klamm-http",
-        "types security metadata broker kafka node client mirror backup registry console",
+        "os types security metadata broker kafka node client mirror backup registry console",
     ),
     ("klamm-allocator", ""),
     ("klamm-verify", "client invariants record types"),
@@ -92,7 +93,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     (
         "klamm",
-        "types record wire metadata-records text security proto trace transport metadata planner replication hosting sharing coordinator log \
+        "os types record wire metadata-records text security proto trace transport metadata planner replication hosting sharing coordinator log \
          mirroring tiering restore-points kafka-settings bucket partition controller broker kafka node http serdes client mirror backup \
          registry console control http-client allocator verify faults testkit",
     ),

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
-use std::path::Path;
 use std::{fmt, io};
 
 /// The process that uses a port, if this user may see it.
@@ -63,51 +62,10 @@ fn port_of(address: &str) -> Option<u16> {
     address.rsplit(':').next()?.parse().ok()
 }
 
-/// The process that listens on a port of this machine or, if none listens, has a connection at it.
 fn holder(port: u16) -> Option<Holder> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|table| std::fs::read_to_string(table).unwrap_or_default());
-    let sockets: BTreeSet<String> = tables
-        .iter()
-        .flat_map(|table| sockets_at(table, port))
-        .map(|inode| format!("socket:[{inode}]"))
-        .collect();
-    if sockets.is_empty() {
-        return None;
-    }
-    let mut processes = std::fs::read_dir("/proc").ok()?.flatten();
-    processes.find_map(|entry| {
-        let process = entry.file_name().to_str()?.parse().ok()?;
-        let holds = holds_one(&entry.path(), &sockets);
-        let name = || std::fs::read_to_string(entry.path().join("comm")).unwrap_or_default();
-        holds.then(|| Holder {
-            process,
-            name: name().trim().to_owned(),
-        })
-    })
-}
-
-/// Whether a process has one of the sockets open. Processes of other users cannot be checked.
-fn holds_one(process: &Path, sockets: &BTreeSet<String>) -> bool {
-    let files = std::fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
-    let mut targets = files.filter_map(|file| std::fs::read_link(file.path()).ok());
-    targets.any(|target| sockets.contains(&*target.to_string_lossy()))
-}
-
-/// The inodes of the sockets at this port in the kernel's table: only listening ones if there are any, else all.
-fn sockets_at(table: &str, port: u16) -> Vec<&str> {
-    const LISTENS: &str = "0A";
-    let rows = table.lines().skip(1).filter_map(|row| {
-        let fields: Vec<&str> = row.split_whitespace().collect();
-        let [_, local, _, state, _, _, _, _, _, inode, ..] = fields[..] else {
-            return None;
-        };
-        let at = u16::from_str_radix(local.rsplit(':').next()?, 16).ok()?;
-        (at == port && inode != "0").then_some((state, inode))
-    });
-    let rows: Vec<_> = rows.collect();
-    let listens = rows.iter().any(|(state, _)| *state == LISTENS);
-    let chosen = rows.into_iter().filter(|(state, _)| !listens || *state == LISTENS);
-    chosen.map(|(_, inode)| inode).collect()
+    let process = klamm_os::socket::port_holder(port)?;
+    let name = klamm_os::process::status(process)?.name;
+    Some(Holder { process, name })
 }
 
 /// Whether an address is in one of the networks that container engines create by default.
@@ -142,26 +100,13 @@ mod tests {
         let port = held.local_addr().unwrap().port();
         let told = taken(&address).unwrap();
         let me = std::process::id();
+        assert!(told.starts_with(&format!("port {port} is in use")), "{told}");
         assert!(
-            told.starts_with(&format!("port {port} is in use by process {me} (")),
+            told.contains(&format!(" by process {me} (")) || klamm_os::IS_PORTABLE,
             "{told}"
         );
         drop(held);
         assert_eq!(taken(&address), None);
-    }
-
-    #[test]
-    fn sockets_that_listen_come_before_connections() {
-        let table = "\
-  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
-   0: 0100007F:2384 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 111 1 0 100 0 0 10 0
-   1: 0100007F:2384 0100007F:D431 01 00000000:00000000 00:00000000 00000000  1000        0 222 1 0 20 4 30 10 -1
-   2: 0100007F:D431 0100007F:2384 01 00000000:00000000 00:00000000 00000000  1000        0 333 1 0 20 4 30 10 -1
-   3: 0100007F:2385 0100007F:0050 06 00000000:00000000 03:00000000 00000000     0        0 0 3 0
-";
-        assert_eq!(sockets_at(table, 0x2384), ["111"]);
-        assert_eq!(sockets_at(table, 0xD431), ["333"]);
-        assert!(sockets_at(table, 0x2385).is_empty() && sockets_at("", 1).is_empty());
     }
 
     fn ip(text: &str) -> IpAddr {

@@ -64,9 +64,9 @@ pub fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         )));
     }
     // The demo usually follows a build, whose writeback would delay the nodes' syncs.
-    let _ = std::env::current_exe()
-        .and_then(std::fs::File::open)
-        .map(rustix::fs::syncfs);
+    if let Ok(program) = std::env::current_exe().and_then(std::fs::File::open) {
+        klamm_os::file::finish_writeback(&program);
+    }
     let teller = Teller {
         format: common.output,
         begin: Instant::now(),

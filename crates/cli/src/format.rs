@@ -8,7 +8,7 @@ use anyhow::Context;
 use klamm_node::ClusterName;
 use klamm_node::config::{NodeConfig, Sources};
 use klamm_node::lifecycle::directories::unmounted;
-use klamm_node::lifecycle::directory::{DataDirectory, kernel_boot_id, stored_cluster};
+use klamm_node::lifecycle::directory::{DataDirectory, stored_cluster};
 use klamm_types::{ClusterId, DirectoryId, NodeId};
 use serde_json::json;
 
@@ -53,7 +53,7 @@ pub fn run(common: &Common, args: &Args) -> Result<ExitCode, Failure> {
     let (mut directories, mut stored) = (Vec::new(), None);
     for path in &paths {
         let fresh = DirectoryId::from_u128(rand::random());
-        let directory = DataDirectory::open(path, node, fresh, &kernel_boot_id());
+        let directory = DataDirectory::open(path, node, fresh, &klamm_os::machine::boot_id());
         directories.push(directory.context("opening the data directory")?);
         stored = stored.or(stored_cluster(path).context("reading the data directory's cluster id")?);
     }

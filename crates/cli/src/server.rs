@@ -15,7 +15,7 @@ use klamm_broker::data_threads::DataThreads;
 use klamm_kafka::{Bound, BoundListener};
 use klamm_node::config::{Loaded, NodeConfig, Role};
 use klamm_node::{AdvertisedListener, Clients, Node, Runtimes};
-use rustix::process::{Resource, Rlimit, getrlimit, setpriority_process, setrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::timeout;
@@ -55,7 +55,7 @@ pub struct Args {
 
 pub fn run(args: Args) -> Result<ExitCode, Failure> {
     if args.end_with_parent {
-        end_with_parent()?;
+        klamm_os::process::end_with_parent().context("tying this node to its parent process")?;
     }
     let loaded = args.settings.load()?;
     let config = &loaded.config;
@@ -63,6 +63,8 @@ pub fn run(args: Args) -> Result<ExitCode, Failure> {
     announce::remarks(&loaded);
     if args.dev_faults {
         crate::dev::obey()?;
+    } else if klamm_os::IS_PORTABLE {
+        tracing::warn!("this build is for development only: run production clusters on Linux");
     } else if cfg!(unoptimised) {
         tracing::warn!("{UNOPTIMISED}");
     }
@@ -105,15 +107,6 @@ fn bound_addresses(config: &NodeConfig) -> Vec<String> {
     addresses
 }
 
-fn end_with_parent() -> anyhow::Result<()> {
-    let parent = rustix::process::getppid();
-    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
-        .context("requesting a signal for when the parent process exits")?;
-    // The parent may have ended just before.
-    anyhow::ensure!(rustix::process::getppid() == parent, "the parent process has exited");
-    Ok(())
-}
-
 /// Binds the HTTP port before the node starts, so that a wrong address fails early.
 async fn bind(address: &str) -> anyhow::Result<TcpListener> {
     TcpListener::bind(address)
@@ -132,10 +125,7 @@ fn runtime(name: &str, threads: usize) -> anyhow::Result<Runtime> {
 fn console_runtime() -> anyhow::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
     builder.worker_threads(1).thread_name("klamm-console").enable_all();
-    // For this thread only. If the system refuses it, the console is merely more of a burden.
-    builder.on_thread_start(|| {
-        let _ = setpriority_process(None, CONSOLE_NICENESS);
-    });
+    builder.on_thread_start(|| klamm_os::process::set_thread_niceness(CONSOLE_NICENESS));
     builder.build().context("starting the runtime klamm-console")
 }
 
@@ -345,11 +335,12 @@ fn registered_listeners(config: &NodeConfig, bound: Option<&Bound>) -> Vec<Adver
 /// partition and connection.
 fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
-    if limit.current == limit.maximum {
+    let highest = klamm_os::machine::open_files_max();
+    if limit.current == highest {
         return;
     }
     let all = Rlimit {
-        current: limit.maximum,
+        current: highest,
         maximum: limit.maximum,
     };
     if let Err(error) = setrlimit(Resource::Nofile, all) {
@@ -370,6 +361,6 @@ mod tests {
         };
         setrlimit(Resource::Nofile, low).unwrap();
         raise_open_files();
-        assert_eq!(getrlimit(Resource::Nofile).current, maximum);
+        assert_eq!(getrlimit(Resource::Nofile).current, klamm_os::machine::open_files_max());
     }
 }

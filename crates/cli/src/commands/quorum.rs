@@ -8,7 +8,7 @@ use anyhow::{Context, anyhow, ensure};
 use futures_util::future::join_all;
 use klamm_client::admin::{QuorumReplica, Voter};
 use klamm_controller::backup::{self, Backup};
-use klamm_node::lifecycle::directory::{DataDirectory, kernel_boot_id, stored_cluster};
+use klamm_node::lifecycle::directory::{DataDirectory, stored_cluster};
 use klamm_types::{DirectoryId, NodeId, counted};
 use serde_json::json;
 
@@ -218,7 +218,7 @@ async fn back_up(common: &Common, args: &BackupArgs) -> Result<(), Failure> {
 /// Collects the answers of all nodes that respond: a partitioned node has old metadata.
 async fn answers(common: &Common, places: &Places) -> Result<Vec<(String, Vec<u8>)>, Failure> {
     let client = &places.client(common)?;
-    let asked = places.addresses(common)?.into_iter().map(|address| async move {
+    let asked = places.addresses(common).await?.into_iter().map(|address| async move {
         let answer = client.get(&address, "/metadata/backup").await;
         answer.map(|body| (address, body))
     });
@@ -337,7 +337,7 @@ fn recover(args: &RecoverArgs) -> Result<(), Failure> {
         // Opening the directory locks it until the recovery ends, so that no node can start on it. An empty directory
         // gets the cluster's id.
         let fresh = DirectoryId::from_u128(rand::random());
-        let directory = DataDirectory::open(&args.data_dir, node, fresh, &kernel_boot_id());
+        let directory = DataDirectory::open(&args.data_dir, node, fresh, &klamm_os::machine::boot_id());
         let mut directory = directory.context("opening the data directory")?;
         directory
             .join(plan.cluster_id)

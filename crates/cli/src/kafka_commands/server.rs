@@ -1,14 +1,13 @@
 //! `kafka-server-start` and `kafka-server-stop`.
 
-use std::ffi::{OsStr, OsString};
 use std::fs;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
 
 use anyhow::Context;
 use clap::Parser;
+use klamm_os::Invocation;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::flags::property;
@@ -97,33 +96,35 @@ fn signal(text: &str) -> Result<Signal, &'static str> {
 }
 
 impl Stop {
-    fn selects(&self, node: &Running) -> anyhow::Result<bool> {
+    fn selects(&self, node: &Invocation) -> anyhow::Result<bool> {
         let (key, wanted) = match (&self.node_id, &self.process_role) {
             (Some(id), _) => ("node.id", id),
             (None, Some(roles)) => ("process.roles", roles),
             (None, None) => return Ok(true),
         };
-        let pid = node.pid.as_raw_nonzero();
-        let properties = node
-            .properties()
-            .with_context(|| format!("finding the {key} of process {pid}"))?;
+        let pid = node.process;
+        let properties = properties_of(node).with_context(|| format!("finding the {key} of process {pid}"))?;
         Ok(properties.0.get(key).is_some_and(|value| value.trim() == wanted))
     }
 }
 
 pub fn stop(args: Stop) -> Outcome {
-    let program = this_program()?;
-    let processes = fs::read_dir("/proc").context("listing processes")?.flatten();
-    let nodes: Vec<Running> = processes
-        .filter_map(|entry| Running::find(&entry.path(), &program))
-        .collect();
+    let mut nodes = klamm_os::process::invocations_of(&this_program()?);
+    nodes.retain(|node| {
+        node.command_line
+            .first()
+            .and_then(|word| tool_name(word))
+            .is_some_and(|name| name == START)
+    });
     if nodes.is_empty() {
         outln!("No kafka server to stop")?;
         return Ok(ExitCode::FAILURE);
     }
     let mut selected = Vec::new();
     for node in &nodes {
-        selected.extend(args.selects(node)?.then_some(node.pid));
+        if args.selects(node)? {
+            selected.extend(Pid::from_raw(node.process.cast_signed()));
+        }
     }
     if selected.is_empty() {
         output::note("warning: no running node has this id or these roles");
@@ -134,37 +135,10 @@ pub fn stop(args: Stop) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-/// A process of `kafka-server-start`.
-struct Running {
-    pid: Pid,
-    working_directory: PathBuf,
-    line: Vec<OsString>,
-}
-
-impl Running {
-    /// Inspects an entry of `/proc`.
-    fn find(entry: &Path, program: &Path) -> Option<Running> {
-        let pid = Pid::from_raw(entry.file_name()?.to_str()?.parse().ok()?)?;
-        let binary = fs::read_link(entry.join("exe")).ok()?;
-        // The kernel adds the suffix after an upgrade has replaced the file.
-        if Path::new(binary.to_str()?.trim_end_matches(" (deleted)")) != program {
-            return None;
-        }
-        let bytes = fs::read(entry.join("cmdline")).ok()?;
-        let words = bytes.split(|&byte| byte == 0).filter(|word| !word.is_empty());
-        let line: Vec<OsString> = words.map(|word| OsStr::from_bytes(word).to_owned()).collect();
-        (tool_name(line.first()?)? == START).then(|| Running {
-            pid,
-            working_directory: entry.join("cwd"),
-            line,
-        })
-    }
-
-    fn properties(&self) -> anyhow::Result<Properties> {
-        let start = Start::try_parse_from(&self.line)?;
-        let overrides: Vec<_> = start.overrides.iter().flat_map(|text| property(text)).collect();
-        Properties::load(Some(&self.working_directory.join(start.file)), &overrides)
-    }
+fn properties_of(node: &Invocation) -> anyhow::Result<Properties> {
+    let start = Start::try_parse_from(&node.command_line)?;
+    let overrides: Vec<_> = start.overrides.iter().flat_map(|text| property(text)).collect();
+    Properties::load(Some(&node.working_directory.join(start.file)), &overrides)
 }
 
 pub fn this_program() -> anyhow::Result<PathBuf> {

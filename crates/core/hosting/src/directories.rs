@@ -3,6 +3,9 @@
 //! A directory follows its topic's name when the topic is deleted or restored. That rename only serves operators:
 //! `partition.metadata` identifies a log, so a replica works under any name, and never waits for a rename. A new
 //! replica whose name is still in use starts under a temporary name.
+//!
+//! Some file systems ignore case, including the default of macOS and its volumes in containers. So a name also counts as
+//! in use if another directory's name differs only in case.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,7 +44,14 @@ pub enum RenameOutcome {
 pub(crate) struct Directories {
     directories: BTreeMap<TopicPartition, Directory>,
     /// A directory holds both of its names during a rename.
-    holders: BTreeMap<Arc<str>, TopicPartition>,
+    holders: BTreeMap<Key, TopicPartition>,
+}
+
+/// A name in lower case, and as it is spelled. Recovery may find several spellings of one name.
+type Key = (String, Arc<str>);
+
+fn key(name: &str) -> Key {
+    (name.to_ascii_lowercase(), name.into())
 }
 
 #[derive(Debug, Default)]
@@ -57,7 +67,7 @@ struct Directory {
 
 impl Directories {
     pub fn insert(&mut self, id: TopicPartition, name: Arc<str>) {
-        self.holders.insert(Arc::clone(&name), id);
+        self.holders.insert(key(&name), id);
         self.directories.insert(
             id,
             Directory {
@@ -67,11 +77,18 @@ impl Directories {
         );
     }
 
+    /// A replica whose directory has this name, in any case.
+    fn holder(&self, name: &str) -> Option<TopicPartition> {
+        let first = (name.to_ascii_lowercase(), Arc::default());
+        let (found, &id) = self.holders.range(&first..).next()?;
+        (found.0 == first.0).then_some(id)
+    }
+
     /// Chooses the directory name of a new replica. `None` if the replica must wait for a released directory: its own
     /// predecessor, or the holder of the name.
     pub fn claim(&mut self, id: TopicPartition, wanted: &Arc<str>) -> Option<Arc<str>> {
         let mut name = Arc::clone(wanted);
-        for other in [Some(id), self.holders.get(wanted).copied()].into_iter().flatten() {
+        for other in [Some(id), self.holder(wanted)].into_iter().flatten() {
             if let Some(directory) = self.directories.get_mut(&other) {
                 directory.waiting.insert(id);
                 if directory.is_released {
@@ -121,7 +138,7 @@ impl Directories {
 
     /// The replica whose copy has this name.
     pub fn reserver(&self, name: &str) -> Option<TopicPartition> {
-        self.holders.get(name).copied().filter(|&id| self.is_reserved(id))
+        self.holders.get(&key(name)).copied().filter(|&id| self.is_reserved(id))
     }
 
     /// Reserves another name for a directory. `None` if the directory has that name or cannot take it yet.
@@ -131,14 +148,14 @@ impl Directories {
             directory.waiting.insert(id);
             return None;
         }
-        if let Some(&holder) = self.holders.get(wanted) {
+        if let Some(holder) = self.holder(wanted) {
             if holder != id {
                 self.directories.get_mut(&holder)?.waiting.insert(id);
             }
             return None;
         }
-        directory.renaming_to = Some(Arc::clone(wanted));
-        self.holders.insert(Arc::clone(wanted), id);
+        self.directories.get_mut(&id)?.renaming_to = Some(Arc::clone(wanted));
+        self.holders.insert(key(wanted), id);
         Some(Arc::clone(wanted))
     }
 
@@ -151,7 +168,7 @@ impl Directories {
             if outcome == RenameOutcome::Renamed {
                 std::mem::swap(&mut directory.name, &mut unused);
             }
-            self.holders.remove(&unused);
+            self.holders.remove(&key(&unused));
         }
         std::mem::take(&mut directory.waiting)
     }
@@ -165,12 +182,46 @@ impl Directories {
 
     /// Frees a released directory's names, and returns the replicas that should try again.
     pub fn end_release(&mut self, name: &str) -> BTreeSet<TopicPartition> {
-        let Some(directory) = self.holders.remove(name).and_then(|id| self.directories.remove(&id)) else {
+        let Some(directory) = self
+            .holders
+            .remove(&key(name))
+            .and_then(|id| self.directories.remove(&id))
+        else {
             return BTreeSet::new();
         };
         if let Some(reserved) = &directory.renaming_to {
-            self.holders.remove(reserved);
+            self.holders.remove(&key(reserved));
         }
         directory.waiting
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_differ_only_in_case_get_different_directories() {
+        let [lower, upper] = [1, 2].map(|id| TopicPartition {
+            topic: TopicId::from_u128(id),
+            partition: PartitionId(0),
+        });
+        let wanted: Arc<str> = "Orders-0".into();
+        let mut names = Directories::default();
+        names.insert(lower, "orders-0".into());
+        assert_eq!(names.claim(upper, &wanted), Some(temporary_name(upper)));
+        assert_eq!(names.begin_rename(upper, &wanted), None);
+        assert_eq!(names.end_release("orders-0"), [upper].into());
+        assert_eq!(names.begin_rename(upper, &wanted), Some(wanted.clone()));
+        names.end_rename(upper, RenameOutcome::Renamed);
+
+        // An earlier version may have created both directories.
+        names.insert(lower, "orders-0".into());
+        assert_eq!(names.begin_rename(lower, &"orders-0".into()), None);
+        names.end_release("orders-0");
+        assert_eq!(
+            (names.settled_name(lower), names.settled_name(upper)),
+            (None, Some(wanted))
+        );
     }
 }

@@ -28,7 +28,6 @@ use klamm_broker::lobby::{Lobby, Seat};
 use klamm_kafka::{LogLimit, certified};
 use klamm_node::machine::Budgets;
 use klamm_security::{Certificates, Principal, PrincipalMapping, UnsupportedCertificate};
-use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -152,7 +151,7 @@ impl Port {
 
     async fn connected(self: Arc<Port>, stream: TcpStream, address: SocketAddr, stay: Stay) {
         // Otherwise a client that reads nothing would keep its connection, and the answer, for ever.
-        if let Err(error) = SockRef::from(&stream).set_tcp_user_timeout(Some(IDLE_MAX)) {
+        if let Err(error) = klamm_os::socket::limit_stalls(&stream, IDLE_MAX) {
             tracing::debug!(peer = %address, %error, "cannot set a timeout for stalled clients on this system");
         }
         let mut peer = Peer {

@@ -51,7 +51,6 @@ use super::{
 use crate::config::{NodeConfig, Role};
 use crate::disk_reports::DiskReports;
 use crate::lifecycle::directories::DataDirectories;
-use crate::lifecycle::directory::kernel_boot_id;
 use crate::lifecycle::foreign::check_standalone;
 
 /// What a broker is built from.
@@ -114,7 +113,7 @@ async fn start(
 ) -> Result<Node, StartError> {
     let (failure, failed) = watch::channel(None);
     let id = NodeId(config.node_id);
-    let boot_id = kernel_boot_id();
+    let boot_id = klamm_os::machine::boot_id();
     let mut directories = config.open_directories(&boot_id).await?;
     if config.standalone {
         check_standalone(&config.data_dir, id).await?;

@@ -57,17 +57,10 @@ impl Watch {
     }
 }
 
-/// User and system time. The process name may contain spaces and brackets, so fields are counted after its last
-/// bracket.
 fn cpu_seconds(pid: i32) -> Option<f64> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
-    let ticks: u64 = fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?;
-    Some(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
+    Some(klamm_os::process::status(pid.cast_unsigned())?.cpu_time.as_secs_f64())
 }
 
 fn rss_mib(pid: i32) -> Option<f64> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/statm")).ok()?;
-    let pages: u64 = text.split_whitespace().nth(1)?.parse().ok()?;
-    Some(pages as f64 * rustix::param::page_size() as f64 / f64::from(1 << 20))
+    Some(klamm_os::process::status(pid.cast_unsigned())?.resident_bytes as f64 / f64::from(1 << 20))
 }

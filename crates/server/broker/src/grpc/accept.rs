@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use klamm_transport::tls::{self, NodeStream};
 use klamm_transport::traffic::{Traffic, Watched};
-use socket2::SockRef;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -127,7 +126,7 @@ impl Acceptor {
         let (runtime, target) = match lane {
             Lane::Control => return self.serve(stream, peer, Target::Control, seat).await,
             Lane::Data => {
-                if let Err(error) = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
+                if let Err(error) = klamm_os::socket::limit_unsent(&stream, UNSENT_BYTES_MAX) {
                     tracing::debug!(%peer, %error, "cannot limit a connection's unsent bytes on this system");
                 }
                 let Some((runtime, incoming)) = self.data.next() else {

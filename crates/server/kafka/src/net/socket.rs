@@ -43,12 +43,11 @@ pub(super) fn prepare(stream: &TcpStream) -> std::io::Result<SocketAddr> {
 pub(super) fn limit_buffers(stream: &TcpStream, memory_bytes: usize, open: u64) -> std::io::Result<()> {
     // The shares form a harmonic series, whose sum is about 8 for a few thousand connections.
     let share = memory_bytes / 8 / (open as usize + 1);
-    let socket = SockRef::from(stream);
     if share < TUNED_SHARE_BYTES_MIN {
-        socket.set_recv_buffer_size(FIXED_RECEIVE_BYTES)?;
+        SockRef::from(stream).set_recv_buffer_size(FIXED_RECEIVE_BYTES)?;
     }
     if share < UNSENT_BYTES_MAX {
-        socket.set_tcp_notsent_lowat(share.max(UNSENT_BYTES_MIN) as u32)?;
+        klamm_os::socket::limit_unsent(stream, share.max(UNSENT_BYTES_MIN) as u32)?;
     }
     Ok(())
 }

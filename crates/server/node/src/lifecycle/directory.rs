@@ -324,12 +324,6 @@ impl DataDirectory {
     }
 }
 
-/// The kernel's boot id; empty if it cannot be read, which counts as another boot.
-pub fn kernel_boot_id() -> String {
-    let text = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    text.trim().to_owned()
-}
-
 /// The cluster that a data directory belongs to, according to its files. Does not lock or change the directory.
 pub fn stored_cluster(path: &Path) -> io::Result<Option<ClusterName>> {
     Ok(match read_identity(path)? {

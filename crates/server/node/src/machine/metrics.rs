@@ -48,7 +48,5 @@ fn labelled(definition: &'static Definition, values: &[(&str, usize)]) -> Family
 }
 
 fn resident_bytes() -> Option<usize> {
-    let sizes = std::fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: usize = sizes.split(' ').nth(1)?.parse().ok()?;
-    Some(pages * rustix::param::page_size())
+    Some(klamm_os::process::status(std::process::id())?.resident_bytes as usize)
 }

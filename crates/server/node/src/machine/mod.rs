@@ -30,8 +30,7 @@ impl Machine {
 
     fn read() -> Machine {
         let rlimit = |resource| usize::try_from(getrlimit(resource).current?).ok();
-        let system = rustix::system::sysinfo();
-        let physical = (system.totalram as usize).saturating_mul(system.mem_unit as usize);
+        let physical = klamm_os::machine::memory_bytes();
         // These limits count address space, much of which belongs to stacks and arenas that are never touched.
         let address_space = [Resource::As, Resource::Data].map(|resource| Some(rlimit(resource)? / 2));
         let cgroup = cgroup::memory_limit(&|path| std::fs::read_to_string(path).ok());

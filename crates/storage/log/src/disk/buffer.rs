@@ -1,6 +1,6 @@
 //! Memory at an address that a device can read from directly.
 
-use memmap2::{Advice, MmapMut};
+use memmap2::MmapMut;
 
 use super::BLOCK;
 
@@ -24,8 +24,7 @@ impl Buffer {
         if size > SMALL_BYTES_MAX
             && let Ok(mapped) = MmapMut::map_anon(size.next_multiple_of(HUGE_PAGE_BYTES))
         {
-            // Small pages work too.
-            let _ = mapped.advise(Advice::HugePage);
+            klamm_os::machine::prefer_huge_pages(&mapped);
             return Buffer::Mapped(mapped);
         }
         let bytes = vec![0; size.next_power_of_two() + BLOCK];

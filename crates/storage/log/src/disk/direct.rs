@@ -4,14 +4,11 @@
 //! and the partial blocks at both ends go through the page cache. The two kinds of write never share a block.
 
 use std::cell::RefCell;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
-
-use rustix::fs::OFlags;
 
 use super::BLOCK;
 use super::buffer::{Buffer, HUGE_PAGE_BYTES};
@@ -64,14 +61,6 @@ impl Writer {
 fn blocks_in(bytes: Range<u64>) -> Option<Range<u64>> {
     let blocks = bytes.start.next_multiple_of(BLOCK as u64)..bytes.end - bytes.end % BLOCK as u64;
     (blocks.end.saturating_sub(blocks.start) >= BYTES_MIN).then_some(blocks)
-}
-
-/// Opens the file again for direct I/O. A path would not do, because the file's directory may have been renamed.
-pub(super) fn reopen(file: &File) -> io::Result<File> {
-    OpenOptions::new()
-        .write(true)
-        .custom_flags(OFlags::DIRECT.bits().cast_signed())
-        .open(format!("/proc/self/fd/{}", file.as_raw_fd()))
 }
 
 /// Writes the buffers at `position`: the bytes in `blocks` to `direct`, and the others to `cached`.

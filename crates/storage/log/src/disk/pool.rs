@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
 use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -33,8 +32,6 @@ use super::{DirectoryEntry, Disk, DiskFile, OpenMode, RealDisk, Space};
 const MAPPINGS_MAX: u64 = 16_384;
 /// How many other files an open evicts if the whole process has run out of descriptors.
 const SHORTAGE_EVICTIONS_MAX: usize = 8;
-/// ext4, XFS, Btrfs, tmpfs and overlayfs. Network and FUSE file systems may report a failed write only to `close`.
-const LOCAL_FILE_SYSTEMS: [u32; 5] = [0xef53, 0x5846_5342, 0x9123_683e, 0x0102_1994, 0x794c_7630];
 
 static EVICTIONS: AtomicU64 = AtomicU64::new(0);
 static MAPPINGS: AtomicU64 = AtomicU64::new(0);
@@ -92,8 +89,7 @@ struct InodePin {
 
 impl InodePin {
     fn of(file: &File) -> Option<InodePin> {
-        let system = rustix::fs::fstatfs(file).ok()?.f_type as u32;
-        if !LOCAL_FILE_SYSTEMS.contains(&system) || MAPPINGS.load(Ordering::Relaxed) >= MAPPINGS_MAX {
+        if !klamm_os::file::keeps_write_errors(file) || MAPPINGS.load(Ordering::Relaxed) >= MAPPINGS_MAX {
             return None;
         }
         let mapping = MmapOptions::new().len(1).map_raw_read_only(file).ok()?;
@@ -221,7 +217,7 @@ impl PooledFile {
         if pin.is_none() && self.is_dirty.load(Ordering::SeqCst) {
             return None;
         }
-        let path = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?;
+        let path = klamm_os::file::path_of(file).ok()?;
         let inode = inode_of(&file.metadata().ok()?);
         if inode_of(&fs::metadata(&path).ok()?) != inode {
             return None;

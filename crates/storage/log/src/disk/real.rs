@@ -1,18 +1,18 @@
 //! Implements the disk interface on the machine's own file system. Has no state and no cache.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IoSlice, IoSliceMut};
-use std::num::NonZeroU64;
+use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::{AsFd as _, BorrowedFd};
-use std::os::unix::fs::{FileExt, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt, MetadataExt as _};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
+use klamm_os::file as os;
 use klamm_types::Timestamp;
-use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags, fadvise, fallocate, flock, statvfs};
-use rustix::io::{Errno, ReadWriteFlags};
+use rustix::fs::{FlockOperation, flock, statvfs};
+use rustix::io::Errno;
 
 use super::shortage::of_open;
 use super::{DirectoryEntry, Disk, DiskFile, EntryKind, OpenMode, Space, direct};
@@ -32,21 +32,14 @@ impl Disk for RealDisk {
     }
 
     fn open_direct(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true);
-        let direct = options
-            .clone()
-            .custom_flags(OFlags::DIRECT.bits().cast_signed())
-            .open(path);
-        let file = match direct {
-            // Some file systems have no direct access.
-            Err(error) if error.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => options.open(path),
+        let file = match os::open_direct(path) {
+            Err(error) if is_unsupported(&error) => OpenOptions::new().read(true).write(true).open(path),
             opened => opened,
         };
         let file = file.map_err(of_open)?;
         lock(&file, path)?;
         Ok(Arc::new(RealFile {
-            trusts_write_flags: !is_on_fuse(&file),
+            trusts_write_flags: os::honours_write_flags(&file),
             direct_writer: direct::Writer::default(),
             keeps_reservations: OnceLock::new(),
             file,
@@ -153,17 +146,8 @@ pub(super) struct RealFile {
     keeps_reservations: OnceLock<bool>,
 }
 
-/// FUSE passes the flags of a direct write to its daemon instead of sending a sync, and virtiofsd ignores these flags.
-fn is_on_fuse(file: &File) -> bool {
-    const FUSE_SUPER_MAGIC: i128 = 0x6573_5546;
-    // A file system that cannot be identified gets the safe treatment.
-    !rustix::fs::fstatfs(file).is_ok_and(|system| i128::from(system.f_type) != FUSE_SUPER_MAGIC)
-}
-
-/// ZFS accepts a reservation without keeping the space, and Btrfs may need more space than it has reserved.
-fn keeps_reservations(file: &File) -> bool {
-    const COPY_ON_WRITE_MAGICS: [u32; 2] = [0x2fc1_2fc1, 0x9123_683e];
-    rustix::fs::fstatfs(file).is_ok_and(|system| !COPY_ON_WRITE_MAGICS.contains(&(system.f_type as u32)))
+fn is_unsupported(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::Unsupported
 }
 
 impl RealFile {
@@ -217,7 +201,7 @@ impl DiskFile for RealFile {
     fn write_uncached(&self, buffers: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         if self
             .direct_writer
-            .write(&self.file, buffers, position, direct::reopen)?
+            .write(&self.file, buffers, position, os::reopen_direct)?
         {
             return Ok(());
         }
@@ -225,14 +209,13 @@ impl DiskFile for RealFile {
     }
 
     fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
-        if !self.keeps_reservations.get_or_init(|| keeps_reservations(&self.file)) {
+        if !self
+            .keeps_reservations
+            .get_or_init(|| os::keeps_reservations(&self.file))
+        {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        let length = bytes.end - bytes.start;
-        match fallocate(&self.file, FallocateFlags::KEEP_SIZE, bytes.start, length) {
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(io::ErrorKind::Unsupported.into()),
-            reserved => Ok(reserved?),
-        }
+        os::reserve(&self.file, bytes)
     }
 
     fn write_durably(&self, bytes: &[u8], position: u64) -> io::Result<()> {
@@ -242,16 +225,15 @@ impl DiskFile for RealFile {
         }
         let mut written = 0;
         while written < bytes.len() {
-            let rest = [IoSlice::new(&bytes[written..])];
-            match rustix::io::pwritev2(&self.file, &rest, position + written as u64, ReadWriteFlags::DSYNC) {
+            let rest = &bytes[written..];
+            match os::write_durably(&self.file, rest, position + written as u64) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(count) => written += count,
-                Err(Errno::INTR) => {}
-                Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
-                    self.write_at(&rest, position + written as u64)?;
+                Err(error) if is_unsupported(&error) => {
+                    self.write_at(&[IoSlice::new(rest)], position + written as u64)?;
                     return self.sync_data();
                 }
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(error),
             }
         }
         Ok(())
@@ -275,23 +257,11 @@ impl DiskFile for RealFile {
     }
 
     fn read_at_nowait(&self, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>> {
-        loop {
-            let mut buffers = [IoSliceMut::new(buffer)];
-            match rustix::io::preadv2(&self.file, &mut buffers, position, ReadWriteFlags::NOWAIT) {
-                Ok(count) => return Ok(Some(count)),
-                // Some file systems do not support this; the caller then reads on a thread that may wait.
-                Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => return Ok(None),
-                Err(Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
+        os::read_cached(&self.file, buffer, position)
     }
 
     fn drop_cached(&self, bytes: Range<u64>) {
-        // Without a length it would mean the whole rest.
-        if let Some(length) = NonZeroU64::new(bytes.end.saturating_sub(bytes.start)) {
-            let _ = fadvise(&self.file, bytes.start, Some(length), Advice::DontNeed);
-        }
+        os::drop_cached(&self.file, bytes);
     }
 
     fn size(&self) -> io::Result<u64> {
@@ -303,10 +273,9 @@ impl DiskFile for RealFile {
     }
 
     fn allocate(&self, size: u64) -> io::Result<()> {
-        match fallocate(&self.file, FallocateFlags::empty(), 0, size) {
-            Ok(()) => Ok(()),
+        match os::allocate(&self.file, size) {
             // If the file system cannot reserve space, zeros are written.
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
+            Err(error) if is_unsupported(&error) => {
                 let zeros = vec![0; ZEROS_BYTES];
                 for position in (self.size()?..size).step_by(ZEROS_BYTES) {
                     let length = (size - position).min(ZEROS_BYTES as u64) as usize;
@@ -314,7 +283,7 @@ impl DiskFile for RealFile {
                 }
                 Ok(())
             }
-            Err(error) => Err(error.into()),
+            allocated => allocated,
         }
     }
 

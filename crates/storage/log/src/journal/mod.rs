@@ -18,6 +18,7 @@
 mod format;
 mod log;
 mod recovery;
+#[cfg_attr(not(target_os = "linux"), path = "no_ring.rs")]
 mod ring;
 #[cfg(test)]
 mod tests;
@@ -38,7 +39,7 @@ use crate::error::DiskError;
 use crate::log::Log;
 
 pub use self::recovery::JournalContent;
-pub use self::ring::{Finished, JournalRing};
+pub use self::ring::JournalRing;
 
 /// A round takes no further batches once it has so many bytes.
 pub const ROUND_BYTES_MAX: usize = 4 << 20;
@@ -305,6 +306,14 @@ pub struct JournalWrite {
 /// Memory for the next round.
 #[derive(Debug)]
 pub struct Spare(Buffer);
+
+/// What has become of a write that a [`JournalRing`] has taken.
+#[derive(Debug)]
+pub enum Finished {
+    Durable(Spare),
+    /// A part may be written. [`JournalWrite::run`] writes all of it again, and says what is wrong.
+    Unclear(JournalWrite),
+}
 
 impl JournalWrite {
     /// Writes the round. It is durable when this returns.

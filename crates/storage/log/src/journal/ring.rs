@@ -9,7 +9,7 @@ use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
 use io_uring::{IoUring, opcode, types};
 use rustix::io::ReadWriteFlags;
 
-use super::{JournalWrite, Spare};
+use super::{Finished, JournalWrite, Spare};
 
 /// Writes one round at a time.
 pub struct JournalRing {
@@ -17,14 +17,6 @@ pub struct JournalRing {
     writing: Option<JournalWrite>,
     /// The system has refused something, so the ring takes no further write.
     is_broken: bool,
-}
-
-/// What has become of a write.
-#[derive(Debug)]
-pub enum Finished {
-    Durable(Spare),
-    /// A part may be written. [`JournalWrite::run`] writes all of it again, and says what is wrong.
-    Unclear(JournalWrite),
 }
 
 impl JournalRing {
@@ -143,6 +135,9 @@ mod tests {
         let Ok(mut ring) = JournalRing::new() else {
             return klamm_tests::skip("io_uring is not permitted here");
         };
+        if klamm_os::IS_PORTABLE {
+            return klamm_tests::skip("a portable build gives io_uring no files");
+        }
         let signal = ring.signal().unwrap();
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("journal");
