@@ -42,6 +42,10 @@ def odd(oddity):
     return sys.executable, HERE / "odd_program.py", oddity
 
 
+def flawed(traits):
+    return sys.executable, HERE / "flawed.py", *traits.split()
+
+
 def findings(report):
     return {(finding["kind"], finding["fault"]) for finding in report["findings"]}
 
@@ -55,8 +59,9 @@ def is_alive(pid_file):
 
 
 def test_quick_an_early_commit_loses_records():
-    report = check("failed", "--only kill-before-write", *example("commit_first"))
-    assert findings(report) == {("lost", "kill-before-write")}
+    report = check("failed", "--only kill-before-write,refuse-write", *example("commit_first"))
+    assert findings(report) == {("lost", "kill-before-write"), ("lost", "refuse-write")}
+    assert len(report["causes"]) == 2 and "lose-write" in report["untested"][0]
 
 
 def test_quick_a_late_commit_repeats_records():
@@ -65,7 +70,7 @@ def test_quick_a_late_commit_repeats_records():
 
 
 def test_quick_transactions_pass():
-    report = check("passed", f"--guarantee exactly-once {AIMED_KILLS}", *example("transactional"))
+    report = check("passed", f"--guarantee exactly-once {AIMED_KILLS},abort-inputs", *example("transactional"))
     assert findings(report) == set()
 
 
@@ -86,8 +91,34 @@ def test_quick_mistakes_are_named():
 )
 def test_each_example_keeps_its_own_guarantee_through_every_fault(name, guarantee, kinds):
     report = check("passed", f"--guarantee {guarantee}", *example(name))
-    assert {kind for kind, _ in findings(report)} == kinds
-    assert len(faults(report)) == (11 if name == "transactional" else 10)
+    assert {kind for kind, _ in findings(report)} - {"reordered"} == kinds
+    assert len(faults(report)) == (21 if name == "transactional" else 19)
+
+
+@pytest.mark.parametrize(
+    ("traits", "fault", "remedy"),
+    [
+        ("ignore-errors", "refuse-write", "result of every write"),
+        ("ignore-errors retry-once", "refuse-all-writes", "result of every write"),
+        ("ignore-timeout", "write-outage", "result of flush"),
+        ("slow-timer", "kill-before-write", "enable.auto.commit=false"),
+        ("acks-1", "lose-write", "acks=all"),
+        ("acks-0", "lose-write", "acks=all"),
+        ("commit-each-success", "partition-outage", "oldest unfinished input"),
+        ("commit-on-exit", "stop-before-write", "last commit"),
+        ("commit-on-revoke", "rebalance-before-write --outage 1s", "revoked"),
+        ("read-uncommitted", "abort-inputs --guarantee exactly-once", "read_committed"),
+        ("rare ignore-errors", "refuse-write --baseline", "result of every write"),
+    ],
+)
+def test_each_mistake_is_caught_and_explained(traits, fault, remedy):
+    report = check("failed", f"--any-order --only {fault}", *flawed(traits))
+    assert [remedy in cause["remedy"] for cause in report["causes"]] == [True]
+
+
+@pytest.mark.parametrize(("traits", "flags"), [("retry", ""), ("exit-on-timeout", ""), ("rare", "--baseline")])
+def test_correct_variations_pass(traits, flags):
+    check("passed", f"--outage 5s {flags}", *flawed(traits))
 
 
 def test_automatic_commits_lose_records_whose_writes_are_pending():

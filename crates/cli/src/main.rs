@@ -25,6 +25,7 @@ mod partition_name;
 mod password;
 mod principal;
 mod runtime;
+mod same_cluster;
 mod security;
 mod server;
 mod setting_checks;
@@ -107,11 +108,15 @@ impl Common {
             Some(cluster) => cluster.bootstrap,
             None => "localhost:9092".to_owned(),
         };
-        let configured = || self.command_config.as_ref()?.bootstrap();
-        match self.bootstrap.as_deref().or_else(configured) {
-            Some(given) => given,
-            None => self.default_bootstrap.get_or_init(default),
-        }
+        self.given_bootstrap()
+            .unwrap_or_else(|| self.default_bootstrap.get_or_init(default))
+    }
+
+    /// The brokers that a flag or the client properties name.
+    pub fn given_bootstrap(&self) -> Option<&str> {
+        self.bootstrap
+            .as_deref()
+            .or_else(|| self.command_config.as_ref()?.bootstrap())
     }
 }
 

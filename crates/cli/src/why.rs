@@ -20,13 +20,13 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::commands::{connect, security};
+use crate::commands::security;
 use crate::dev::{DEFAULT_FOLDER, Folder};
 use crate::failure::Failure;
+use crate::same_cluster::SameCluster;
 use crate::{Common, output, partition_name};
 
 const PATH_OF_CLUSTER: &str = "/why/cluster?";
-const CLUSTER_CHECK_MAX: Duration = Duration::from_secs(2);
 /// How many partitions one line lists.
 const NUMBERS_MAX: usize = 8;
 
@@ -123,6 +123,7 @@ pub async fn group<'a>(
         Some(addresses) => addresses,
         None => hosts.map(at_http_port).collect(),
     };
+    args.places.check(common, &addresses).await?;
     let client = args.places.client(common)?;
     let path = format!("/why/group?group={}", utf8_percent_encode(group, NON_ALPHANUMERIC));
     let mut asked: FuturesUnordered<_> = addresses
@@ -224,7 +225,7 @@ pub const ASKING: &str = "querying a node over HTTP (use --http HOST:PORT to cho
 /// The default HTTP port of a node.
 const HTTP_PORT: u16 = 7080;
 /// How long to wait for further answers after the first one.
-const SECOND_ANSWER_MAX: Duration = Duration::from_millis(300);
+pub const SECOND_ANSWER_MAX: Duration = Duration::from_millis(300);
 
 /// The HTTP addresses of nodes.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -264,8 +265,25 @@ impl Places {
         })
     }
 
-    /// The addresses to ask.
-    pub fn addresses(&self, common: &Common) -> Result<Vec<String>, Failure> {
+    /// The addresses to ask. Fails if one of them belongs to another cluster.
+    pub async fn addresses(&self, common: &Common) -> Result<Vec<String>, Failure> {
+        let addresses = self.unchecked(common)?;
+        self.check(common, &addresses).await?;
+        Ok(addresses)
+    }
+
+    /// Without `--bootstrap`, a given address or folder chooses the cluster.
+    pub async fn check(&self, common: &Common, addresses: &[String]) -> Result<(), Failure> {
+        if self.are_given() && common.given_bootstrap().is_none() {
+            return Ok(());
+        }
+        SameCluster::new(common, self.client(common)?, addresses.to_vec())?
+            .check_nodes()
+            .await
+    }
+
+    /// Like [`Places::addresses`], for callers that check the cluster later.
+    pub fn unchecked(&self, common: &Common) -> Result<Vec<String>, Failure> {
         Ok(match self.known(common)? {
             Some(addresses) => addresses,
             None => {
@@ -304,7 +322,7 @@ fn listed(list: &str) -> Vec<String> {
 
 /// Asks all nodes and returns the answer with the latest metadata.
 async fn ask(common: &Common, places: &Places, path: &str) -> Result<Answer, Failure> {
-    let (addresses, client) = (places.addresses(common)?, places.client(common)?);
+    let (addresses, client) = (places.addresses(common).await?, places.client(common)?);
     let mut asked: FuturesUnordered<_> = addresses
         .iter()
         .map(|address| one::<Answer>(&client, address, path))
@@ -333,35 +351,9 @@ async fn ask(common: &Common, places: &Places, path: &str) -> Result<Answer, Fai
         }
     }
     match (best, failure) {
-        (Some(answer), _) => check_cluster(common, places, &answer).await.map(|()| answer),
+        (Some(answer), _) => Ok(answer),
         (None, Some(failure)) => Err(failure),
         (None, None) => Err(no_address()),
-    }
-}
-
-/// Another cluster may have the default port. The history must also be available while no broker answers.
-async fn check_cluster(common: &Common, places: &Places, answer: &Answer) -> Result<(), Failure> {
-    let Some(found) = answer.cluster_id.as_ref().filter(|_| !places.are_given()) else {
-        return Ok(());
-    };
-    let asked = async {
-        Some(
-            connect(common)
-                .await
-                .ok()?
-                .admin()
-                .describe_cluster()
-                .await
-                .ok()?
-                .cluster_id,
-        )
-    };
-    match tokio::time::timeout(CLUSTER_CHECK_MAX, asked).await {
-        Ok(Some(wanted)) if wanted != *found => Err(Failure::usage(format!(
-            "the HTTP port belongs to cluster {found}, but --bootstrap names cluster {wanted}; give that cluster's port with \
-             --http HOST:PORT"
-        ))),
-        _ => Ok(()),
     }
 }
 

@@ -11,10 +11,11 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::any_fault::basic;
 use crate::{
-    Aborted, Action, AddNode, ClearFaults, CreatedTopic, Error, Event, Events, EventsAfter, Fault, Faults, Group, Info,
-    InjectedFault, Members, NewRecord, NewTopic, Node, Position, Problem, Read, Record, Records, Target, WaitForFault,
-    WaitForGroup, Write,
+    Aborted, Action, AddNode, AnyFault, ClearFaults, CreatedTopic, Error, Event, Events, EventsAfter, Fault, Faults,
+    Group, Info, InjectedFault, Members, NewRecord, NewTopic, Node, Position, Problem, Read, Record, Records, Target,
+    Topic, WaitForConsumers, WaitForFault, WaitForGroup, Write,
 };
 
 /// How much longer than an operation's timeout its response may take.
@@ -148,6 +149,18 @@ impl Control {
         self.call("create-topic", topic.into()).await
     }
 
+    /// Deletes a topic for good, so that its name is free.
+    pub async fn delete_topic(&self, topic: &str) -> Result<(), Error> {
+        let topic = topic.to_owned();
+        self.call::<IgnoredAny>("delete-topic", Topic { topic }).await.map(drop)
+    }
+
+    /// Deletes all records of a topic. Offsets continue where they ended.
+    pub async fn empty_topic(&self, topic: &str) -> Result<(), Error> {
+        let topic = topic.to_owned();
+        self.call::<IgnoredAny>("empty-topic", Topic { topic }).await.map(drop)
+    }
+
     pub async fn write(
         &self,
         topic: &str,
@@ -172,6 +185,11 @@ impl Control {
             topics: topics.iter().map(|&topic| topic.to_owned()).collect(),
         };
         self.call::<IgnoredAny>("wait-for-group", wait).await.map(drop)
+    }
+
+    /// Waits until the group's members fetch their partitions, and so receive every later record. Returns their number.
+    pub async fn wait_for_consumers(&self, wait: impl Into<WaitForConsumers>) -> Result<usize, Error> {
+        Ok(self.call::<Members>("wait-for-consumers", wait.into()).await?.members)
     }
 
     /// Tells every member to rejoin, and returns their number.
@@ -200,12 +218,29 @@ impl Control {
         self.call("wait-for-fault", wait.into()).await
     }
 
+    /// The faults whose kind is a [`FaultKind`](crate::FaultKind).
     pub async fn faults(&self) -> Result<Vec<InjectedFault>, Error> {
+        self.any_faults().await.map(basic)
+    }
+
+    /// Removes one fault or all. Returns the removed faults that [`Control::faults`] would list.
+    pub async fn clear_faults(&self, id: Option<u64>) -> Result<Vec<InjectedFault>, Error> {
+        self.clear_any_faults(id).await.map(basic)
+    }
+
+    pub async fn inject_any(&self, fault: AnyFault) -> Result<InjectedFault<AnyFault>, Error> {
+        self.call("inject", fault).await
+    }
+
+    pub async fn wait_for_any_fault(&self, wait: impl Into<WaitForFault>) -> Result<InjectedFault<AnyFault>, Error> {
+        self.call("wait-for-fault", wait.into()).await
+    }
+
+    pub async fn any_faults(&self) -> Result<Vec<InjectedFault<AnyFault>>, Error> {
         Ok(self.call::<Faults>("faults", ()).await?.faults)
     }
 
-    /// Removes one fault or all, and returns the removed ones.
-    pub async fn clear_faults(&self, id: Option<u64>) -> Result<Vec<InjectedFault>, Error> {
+    pub async fn clear_any_faults(&self, id: Option<u64>) -> Result<Vec<InjectedFault<AnyFault>>, Error> {
         Ok(self.call::<Faults>("clear-faults", ClearFaults { id }).await?.faults)
     }
 

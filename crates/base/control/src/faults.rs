@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::AnyFault;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultKind {
@@ -56,9 +58,57 @@ pub struct Fault {
     pub client_id: Option<String>,
 }
 
-fn once() -> u32 {
+pub(crate) fn once() -> u32 {
     1
 }
+
+/// The methods that [`Fault`] and [`AnyFault`] share.
+macro_rules! setters {
+    () => {
+        #[must_use]
+        pub fn api(mut self, api: impl Into<String>) -> Self {
+            self.api = Some(api.into());
+            self
+        }
+
+        #[must_use]
+        pub fn error(mut self, error: impl Into<String>) -> Self {
+            self.error = Some(error.into());
+            self
+        }
+
+        #[must_use]
+        pub fn times(mut self, times: u32) -> Self {
+            self.times = times;
+            self
+        }
+
+        #[must_use]
+        pub fn topic(mut self, topic: impl Into<String>) -> Self {
+            self.topic = Some(topic.into());
+            self
+        }
+
+        #[must_use]
+        pub fn group(mut self, group: impl Into<String>) -> Self {
+            self.group = Some(group.into());
+            self
+        }
+
+        #[must_use]
+        pub fn transactional_id(mut self, transactional_id: impl Into<String>) -> Self {
+            self.transactional_id = Some(transactional_id.into());
+            self
+        }
+
+        #[must_use]
+        pub fn client_id(mut self, client_id: impl Into<String>) -> Self {
+            self.client_id = Some(client_id.into());
+            self
+        }
+    };
+}
+pub(crate) use setters;
 
 impl Fault {
     /// A fault that fires once.
@@ -75,82 +125,28 @@ impl Fault {
         }
     }
 
-    #[must_use]
-    pub fn api(mut self, api: impl Into<String>) -> Fault {
-        self.api = Some(api.into());
-        self
-    }
-
-    #[must_use]
-    pub fn error(mut self, error: impl Into<String>) -> Fault {
-        self.error = Some(error.into());
-        self
-    }
-
-    #[must_use]
-    pub fn times(mut self, times: u32) -> Fault {
-        self.times = times;
-        self
-    }
-
-    #[must_use]
-    pub fn topic(mut self, topic: impl Into<String>) -> Fault {
-        self.topic = Some(topic.into());
-        self
-    }
-
-    #[must_use]
-    pub fn group(mut self, group: impl Into<String>) -> Fault {
-        self.group = Some(group.into());
-        self
-    }
-
-    #[must_use]
-    pub fn transactional_id(mut self, transactional_id: impl Into<String>) -> Fault {
-        self.transactional_id = Some(transactional_id.into());
-        self
-    }
-
-    #[must_use]
-    pub fn client_id(mut self, client_id: impl Into<String>) -> Fault {
-        self.client_id = Some(client_id.into());
-        self
-    }
+    setters!();
 }
 
 /// The kind and the fields that are set, such as `lose-ack topic=orders`.
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.kind.name())?;
-        let fields = [
-            ("api", &self.api),
-            ("error", &self.error),
-            ("topic", &self.topic),
-            ("group", &self.group),
-            ("transactional_id", &self.transactional_id),
-            ("client_id", &self.client_id),
-        ];
-        for (name, value) in fields {
-            if let Some(value) = value {
-                write!(f, " {name}={value}")?;
-            }
-        }
-        Ok(())
+        AnyFault::from(self.clone()).fmt(f)
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct InjectedFault {
+pub struct InjectedFault<F = Fault> {
     pub id: u64,
     /// How many requests the fault has hit.
     pub fired: u32,
     #[serde(flatten)]
-    pub fault: Fault,
+    pub fault: F,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Faults {
-    pub faults: Vec<InjectedFault>,
+    pub faults: Vec<InjectedFault<AnyFault>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,8 +157,8 @@ pub struct WaitForFault {
     pub fired: Option<u32>,
 }
 
-impl From<&InjectedFault> for WaitForFault {
-    fn from(fault: &InjectedFault) -> WaitForFault {
+impl<F> From<&InjectedFault<F>> for WaitForFault {
+    fn from(fault: &InjectedFault<F>) -> WaitForFault {
         WaitForFault {
             id: fault.id,
             fired: None,

@@ -18,6 +18,7 @@ const EVENTS_SHOWN: usize = 200;
 pub struct Launch {
     program: PathBuf,
     nodes: u16,
+    port: Option<u16>,
     flags: Vec<OsString>,
 }
 
@@ -26,6 +27,7 @@ impl Default for Launch {
         Launch {
             program: "klamm".into(),
             nodes: 3,
+            port: None,
             flags: Vec::new(),
         }
     }
@@ -46,6 +48,13 @@ impl Launch {
     #[must_use]
     pub fn nodes(mut self, count: u16) -> Launch {
         self.nodes = count;
+        self
+    }
+
+    /// The first node's Kafka port; the other nodes use the ports after it. The default is free ports.
+    #[must_use]
+    pub fn port(mut self, port: u16) -> Launch {
+        self.port = Some(port);
         self
     }
 
@@ -83,6 +92,7 @@ impl Launch {
         let mut command = Command::new(&self.program);
         command.args(["dev", "--temporary", "--owner", &std::process::id().to_string()]);
         command.args(["--nodes", &self.nodes.to_string()]).args(&self.flags);
+        command.args(self.port.map(|port| format!("--port={port}")));
         command
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -130,6 +140,11 @@ impl DevCluster {
     /// `HOST:PORT,…`, for Kafka clients.
     pub fn bootstrap(&self) -> &str {
         &self.info.bootstrap
+    }
+
+    /// The `HOST:PORT` of each broker.
+    pub fn brokers(&self) -> Vec<&str> {
+        self.info.bootstrap.split(',').collect()
     }
 
     /// The URL of the schema registry.

@@ -3,6 +3,7 @@
 //!
 //! The operations themselves run in `klamm dev`, so this crate needs no Kafka client.
 
+mod any_fault;
 mod client;
 mod cluster;
 mod error;
@@ -10,14 +11,15 @@ mod faults;
 mod launch;
 mod topics;
 
+pub use any_fault::{AnyFault, AnyFaultKind};
 pub use client::{Access, Control};
 pub use cluster::{Action, AddNode, Event, EventKind, Events, EventsAfter, Info, Node, Security, State, Target};
 pub use error::{Code, Error, Problem};
 pub use faults::{ClearFaults, Fault, FaultKind, Faults, InjectedFault, WaitForFault};
 pub use launch::{DevCluster, Launch};
 pub use topics::{
-    Aborted, CreatedTopic, Group, Header, Members, NewRecord, NewTopic, Position, Read, Record, Records, WaitForGroup,
-    Write,
+    Aborted, CreatedTopic, Group, Header, Members, NewRecord, NewTopic, Position, Read, Record, Records, Topic,
+    WaitForConsumers, WaitForGroup, Write,
 };
 
 /// Request faults never hit a Kafka client with this id.

@@ -182,6 +182,54 @@ pub struct Group {
     pub group: String,
 }
 
+/// A group whose members must be fetching. A `&str` converts to a group with any number of members.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct WaitForConsumers {
+    pub group: String,
+    pub members: Option<usize>,
+    /// Empty: the topics that the members subscribe to.
+    #[serde(default)]
+    pub topics: Vec<String>,
+}
+
+impl WaitForConsumers {
+    pub fn new(group: impl Into<String>) -> WaitForConsumers {
+        WaitForConsumers {
+            group: group.into(),
+            members: None,
+            topics: Vec::new(),
+        }
+    }
+
+    /// Waits for at least this many members.
+    #[must_use]
+    pub fn members(mut self, count: usize) -> WaitForConsumers {
+        self.members = Some(count);
+        self
+    }
+
+    /// Waits for this topic instead of all subscribed topics. May be repeated.
+    #[must_use]
+    pub fn topic(mut self, topic: impl Into<String>) -> WaitForConsumers {
+        self.topics.push(topic.into());
+        self
+    }
+}
+
+impl From<&str> for WaitForConsumers {
+    fn from(group: &str) -> WaitForConsumers {
+        WaitForConsumers::new(group)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Topic {
+    pub topic: String,
+}
+
 /// How many members of a group an operation has affected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Members {

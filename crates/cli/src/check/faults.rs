@@ -1,12 +1,12 @@
 //! Carries out one step of the schedule, and waits until the program has recovered from it.
 //!
-//! A kill at a random moment rarely falls between a write and a commit. So two faults hold that gap open: one of the two
+//! A kill at a random moment rarely falls between a write and a commit. So some faults hold that gap open: one of the two
 //! requests fails until the program has tried it, and the program is killed then.
 
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use klamm_control::{Action, Fault as RequestFault, FaultKind, Target};
+use klamm_control::{Action, AnyFault, AnyFaultKind, FaultKind, Target};
 use klamm_verify::application::{Fault, Step};
 use tokio::time::sleep;
 
@@ -23,6 +23,11 @@ const PACE: Duration = Duration::from_millis(250);
 /// The time for the writes that are under way when a commit fails.
 const WRITE_TIME: Duration = Duration::from_millis(100);
 const POLL: Duration = Duration::from_millis(10);
+/// Clients do not retry this error, and it does not blame the record, so a program has no reason to drop the record.
+pub const FINAL_ERROR: &str = "UNKNOWN_SERVER_ERROR";
+pub const NO_FAILED_WRITE: &str = "no write that awaited an acknowledgement was hit";
+const NO_COMMIT: &str = "the program committed no offset";
+const NO_TRANSACTION: &str = "the program committed no transaction";
 /// Each API that commits offsets, with an error that clients retry.
 const COMMITS: [(&str, &str); 3] = [
     ("OffsetCommit", "COORDINATOR_LOAD_IN_PROGRESS"),
@@ -37,16 +42,14 @@ impl Session<'_> {
         let output = self.args.output_topic.as_str();
         let groups = self.find_groups().await?;
         match (step.fault, step.choose(&groups)) {
-            (Fault::KillBeforeWrite, _) => self.kill_before_write(step).await,
-            (Fault::KillBeforeCommit, _) => self.kill_before_commit(step).await,
-            (Fault::KillProgram, _) => {
-                let rest = self.send_first_part(step).await?;
-                self.began(step, "killed the program");
-                self.kill().await?;
-                self.topics.send(rest).await?;
-                self.restart().await?;
-                self.catch_up().await
+            (Fault::KillBeforeWrite | Fault::WriteOutage | Fault::PartitionOutage, _) => {
+                self.kill_before_write(step).await
             }
+            (Fault::StopBeforeWrite, _) => self.stop_before_write(step).await,
+            (Fault::RefuseAllWrites, _) => self.refuse_all_writes(step).await,
+            (Fault::KillBeforeCommit, _) => self.kill_before_commit(step).await,
+            (Fault::KillProgram, _) => self.kill_program(step).await,
+            (Fault::AbortInputs, _) => self.abort_inputs(step).await,
             (Fault::KillInputLeader, _) => self.break_leader(step, Action::Kill, &self.args.input).await,
             (Fault::KillOutputLeader, _) => self.break_leader(step, Action::Kill, output).await,
             (Fault::PauseOutputLeader, _) => self.break_leader(step, Action::Pause, output).await,
@@ -54,84 +57,119 @@ impl Session<'_> {
                 self.break_node(step, Action::Kill, Target::coordinator(group)).await
             }
             (Fault::Rebalance, Some(group)) => self.rebalance(step, group).await,
-            (Fault::KillCoordinator | Fault::Rebalance, None) => {
+            (Fault::RebalanceBeforeWrite, Some(group)) => self.rebalance_before_write(step, group).await,
+            (Fault::ExpireSession, Some(_)) => self.expire_session(step).await,
+            (Fault::KillCoordinator | Fault::Rebalance | Fault::RebalanceBeforeWrite | Fault::ExpireSession, None) => {
                 self.missed(step, "the program is in no group");
                 Ok(())
             }
             (Fault::LoseAck, _) => {
-                let fault = RequestFault::new(FaultKind::LoseAck).topic(output);
-                let words = [
-                    "lost the acknowledgement of a write",
-                    "the program awaited no acknowledgement",
-                ];
-                self.fail_once(step, fault, Duration::ZERO, words).await
+                let fault = AnyFault::new(FaultKind::LoseAck).topic(output);
+                self.fail_once(step, fault, ["lost the acknowledgement of a write", NO_FAILED_WRITE])
+                    .await
+            }
+            (Fault::LoseWrite, _) => {
+                let fault = AnyFault::new(AnyFaultKind::LoseWrite).topic(output);
+                self.fail_once(
+                    step,
+                    fault,
+                    ["lost a write before it was replicated", "no write was hit"],
+                )
+                .await
+            }
+            (Fault::RefuseWrite, _) => {
+                let fault = lasting("Produce", FINAL_ERROR).topic(output).times(1);
+                self.fail_once(step, fault, ["refused one write for good", NO_FAILED_WRITE])
+                    .await
             }
             (Fault::FailCommit, _) => {
-                let fault = RequestFault::new(FaultKind::FailCommit).topic(&self.args.input);
-                let words = ["made an offset commit fail", "the program committed no offset"];
-                self.fail_once(step, fault, self.commit_delay, words).await
+                let fault = AnyFault::new(FaultKind::FailCommit).topic(&self.args.input);
+                self.fail_once(step, fault, ["made an offset commit fail", NO_COMMIT])
+                    .await
             }
             (Fault::FenceTransaction, _) => {
-                let fault = RequestFault::new(FaultKind::FenceTransaction);
-                let words = ["fenced a transaction", "the program committed no transaction"];
-                self.fail_once(step, fault, Duration::ZERO, words).await
+                let fault = AnyFault::new(FaultKind::FenceTransaction);
+                self.fail_once(step, fault, ["fenced a transaction", NO_TRANSACTION])
+                    .await
+            }
+            (Fault::TimeOutTransaction, _) => {
+                let fault = AnyFault::new(FaultKind::TimeOutTransaction);
+                self.fail_once(step, fault, ["made a transaction time out", NO_TRANSACTION])
+                    .await
             }
         }
     }
 
-    async fn kill_before_write(&mut self, step: &Step) -> Result<(), Stop> {
-        let fault = lasting("Produce", "NOT_ENOUGH_REPLICAS").topic(&self.args.output_topic);
-        let entry = self.began(step, "made the program's writes fail, and then killed it");
-        self.control.inject(fault).await?;
-        let first = self.topics.sent();
-        self.topics.send(self.args.records).await?;
-        self.await_hit_or_output(first, PACE * 2).await?;
-        // A program that commits too early does so now, or at its next automatic commit.
-        self.await_commit(first + 1, self.commit_delay).await?;
-        self.replace_program(entry, "whose writes had not failed").await
+    async fn kill_program(&mut self, step: &Step) -> Result<(), Stop> {
+        let rest = self.send_first_part(step).await?;
+        self.began(step, "killed the program");
+        self.kill().await?;
+        self.topics.send(rest).await?;
+        self.restart().await?;
+        self.catch_up().await
+    }
+
+    async fn abort_inputs(&mut self, step: &Step) -> Result<(), Stop> {
+        self.began(step, "wrote inputs in a transaction, and aborted it");
+        self.topics
+            .send_aborted(self.records())
+            .await
+            .context("writing aborted inputs")?;
+        self.catch_up().await
+    }
+
+    /// The program learns of the expiry at its next commit or heartbeat.
+    async fn expire_session(&mut self, step: &Step) -> Result<(), Stop> {
+        self.began(step, "expired the program's session");
+        self.evict().await?;
+        self.topics.send(self.records()).await?;
+        let began = Instant::now();
+        while self.find_groups().await?.is_empty() && began.elapsed() < self.args.idle_timeout {
+            self.watch(PACE).await?;
+        }
+        self.catch_up().await
     }
 
     async fn kill_before_commit(&mut self, step: &Step) -> Result<(), Stop> {
         let entry = self.began(step, "made the program's commits fail, and then killed it");
         for (api, error) in COMMITS {
-            self.control.inject(lasting(api, error).topic(&self.args.input)).await?;
+            self.control
+                .inject_any(lasting(api, error).topic(&self.args.input))
+                .await?;
         }
         let first = self.topics.sent();
-        self.topics.send(self.args.records).await?;
+        self.topics.send(self.records()).await?;
         self.await_hit_or_output(first, self.commit_delay).await?;
         self.watch(WRITE_TIME).await?;
-        self.replace_program(entry, "which had tried no commit").await
+        self.replace_program(step, entry, NO_COMMIT).await
     }
 
     /// `unhit` corrects the timeline's `entry` if no request has failed.
-    async fn replace_program(&mut self, entry: usize, unhit: &str) -> Result<(), Stop> {
+    pub async fn replace_program(&mut self, step: &Step, entry: usize, unhit: &str) -> Result<(), Stop> {
         self.kill().await?;
         if !self.clear_faults().await? {
-            self.topics.history.timeline[entry].text = format!("killed the program, {unhit}");
+            self.topics.history.timeline[entry].text = format!("killed the program; {unhit}");
+            self.topics.history.missed.insert(step.fault, unhit.to_owned());
         }
         self.restart().await?;
         self.catch_up().await
     }
 
     /// Returns whether any of the faults has fired.
-    async fn clear_faults(&self) -> Result<bool, Stop> {
-        let cleared = self.control.clear_faults(None).await?;
+    pub async fn clear_faults(&self) -> Result<bool, Stop> {
+        let cleared = self.control.clear_any_faults(None).await?;
         Ok(cleared.iter().any(|fault| fault.fired > 0))
     }
 
     /// Injects a fault that fires once. `hit` is the timeline's text, and `missed` explains a miss.
-    async fn fail_once(
-        &mut self,
-        step: &Step,
-        fault: RequestFault,
-        patience: Duration,
-        [hit, missed]: [&str; 2],
-    ) -> Result<(), Stop> {
+    async fn fail_once(&mut self, step: &Step, fault: AnyFault, [hit, missed]: [&str; 2]) -> Result<(), Stop> {
         let entry = self.began(step, hit);
-        self.control.inject(fault).await?;
-        self.topics.send(self.args.records).await?;
+        self.control.inject_any(fault).await?;
+        self.topics.send(self.records()).await?;
         self.catch_up().await?;
-        self.await_hit(patience).await?;
+        if step.fault == Fault::FailCommit {
+            self.await_hit(self.commit_delay).await?;
+        }
         if self.clear_faults().await? {
             return self.catch_up().await;
         }
@@ -174,7 +212,7 @@ impl Session<'_> {
         let entry = self.began(step, &format!("rebalanced group {group}"));
         let (control, name) = (self.control.with_timeout(self.args.idle_timeout), group.to_owned());
         let telling = tokio::spawn(async move { control.rebalance(&name).await });
-        self.topics.send(self.args.records).await?;
+        self.topics.send(self.records()).await?;
         while !telling.is_finished() {
             self.nudge().await?;
             self.watch(PACE).await?;
@@ -188,9 +226,9 @@ impl Session<'_> {
     }
 
     /// Waits until a request fault has fired, and returns whether one has.
-    async fn await_hit(&mut self, patience: Duration) -> Result<bool, Stop> {
+    pub async fn await_hit(&mut self, patience: Duration) -> Result<bool, Stop> {
         let (began, mut nudged) = (Instant::now(), Instant::now());
-        while self.control.faults().await?.iter().all(|fault| fault.fired == 0) {
+        while self.control.any_faults().await?.iter().all(|fault| fault.fired == 0) {
             if began.elapsed() >= patience {
                 return Ok(false);
             }
@@ -205,7 +243,7 @@ impl Session<'_> {
 
     /// Waits for a hit, for at least `patience`. An output for `first` or a later input shows that the program gets by
     /// without the failing request, for example because it writes with acks=0 or commits nothing.
-    async fn await_hit_or_output(&mut self, first: usize, patience: Duration) -> Result<(), Stop> {
+    pub async fn await_hit_or_output(&mut self, first: usize, patience: Duration) -> Result<(), Stop> {
         let began = Instant::now();
         while !self.await_hit(patience).await?
             && self.topics.answered.last().is_none_or(|&id| id < first)
@@ -216,18 +254,19 @@ impl Session<'_> {
 
     /// Returns how many of the step's inputs are left.
     async fn send_first_part(&mut self, step: &Step) -> Result<usize, Stop> {
-        let count = (self.args.records * step.after_percent).div_ceil(100);
+        let count = (self.records() * step.after_percent).div_ceil(100);
         self.topics.send(count).await?;
-        Ok(self.args.records - count)
+        Ok(self.records() - count)
     }
 
     /// Returns the fault's place in the timeline.
-    fn began(&mut self, step: &Step, text: &str) -> usize {
+    pub fn began(&mut self, step: &Step, text: &str) -> usize {
         self.note(self.topics.now_ms(), Some(step.fault), text.to_owned());
         self.topics.history.timeline.len() - 1
     }
 
-    fn missed(&mut self, step: &Step, reason: &str) {
+    pub fn missed(&mut self, step: &Step, reason: &str) {
+        self.topics.history.missed.insert(step.fault, reason.to_owned());
         self.note(
             self.topics.now_ms(),
             None,
@@ -236,7 +275,7 @@ impl Session<'_> {
     }
 }
 
-fn lasting(api: &str, error: &str) -> RequestFault {
-    let fault = RequestFault::new(FaultKind::FailRequest);
+pub fn lasting(api: &str, error: &str) -> AnyFault {
+    let fault = AnyFault::new(FaultKind::FailRequest);
     fault.api(api).error(error).times(UNTIL_CLEARED)
 }

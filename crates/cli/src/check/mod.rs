@@ -6,10 +6,12 @@
 
 mod faults;
 mod keeper;
+mod outages;
 mod program;
 mod records;
 mod session;
 mod topics;
+mod warm_up;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -20,7 +22,7 @@ use clap::builder::RangedU64ValueParser;
 use futures_util::future::OptionFuture;
 use klamm_control::{Control, Launch};
 use klamm_types::counted;
-use klamm_verify::application::{Expectation, Fault, Guarantee, IdSource, Order, Report, Verdict, judge, schedule};
+use klamm_verify::application::{Expectation, Fault, Guarantee, IdSource, Judgement, Order, Verdict, judge, schedule};
 
 use crate::dev::Owner;
 use crate::failure::Failure;
@@ -78,6 +80,9 @@ pub struct Args {
     /// Give up if the program makes no progress for this long.
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::parse_run_time)]
     idle_timeout: Duration,
+    /// How long writes fail in the fault write-outage. It should exceed the program's timeouts and its commit interval.
+    #[arg(long, value_name = "DURATION", default_value = "35s", value_parser = units::parse_run_time)]
+    outage: Duration,
     /// At the end, count missing outputs as lost once no output has arrived for this long.
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = units::parse_duration)]
     settle: Duration,
@@ -138,9 +143,9 @@ pub fn run(common: &Common, args: &Args) -> Result<ExitCode, Failure> {
     }
     args.validate(common)?;
     block_on(async {
-        let report = in_cluster(args, common.output).await?;
-        output::print(common.output, &report, |report| report.text.clone())?;
-        Ok(match report.verdict {
+        let judgement = in_cluster(args, common.output).await?;
+        output::print(common.output, &judgement, |judgement| judgement.report.text.clone())?;
+        Ok(match judgement.report.verdict {
             Verdict::Passed => ExitCode::SUCCESS,
             Verdict::Failed => Failure::CHECK.into(),
             Verdict::Inconclusive => Failure::FAILED.into(),
@@ -148,7 +153,7 @@ pub fn run(common: &Common, args: &Args) -> Result<ExitCode, Failure> {
     })
 }
 
-async fn in_cluster(args: &Args, format: Format) -> Result<Report, Failure> {
+async fn in_cluster(args: &Args, format: Format) -> Result<Judgement, Failure> {
     if let Some(folder) = &args.folder {
         let control = Control::in_folder(folder).map_err(|error| Failure::new(Failure::UNREACHABLE, error.into()))?;
         return check(args, format, &control).await;
@@ -165,7 +170,7 @@ async fn in_cluster(args: &Args, format: Format) -> Result<Report, Failure> {
     report
 }
 
-async fn check(args: &Args, format: Format, control: &Control) -> Result<Report, Failure> {
+async fn check(args: &Args, format: Format, control: &Control) -> Result<Judgement, Failure> {
     let owner = args.end_with.map(|process| Owner::find(Some(process)));
     let owner = owner.transpose()?.flatten();
     // Small enough for JavaScript's numbers.

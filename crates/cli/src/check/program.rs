@@ -21,7 +21,7 @@ const LINES_KEPT: usize = 20;
 /// Longer lines are split.
 const LINE_BYTES_MAX: u64 = 1000;
 /// How long the program may take to write its last outputs after SIGTERM.
-const STOP_MAX: Duration = Duration::from_secs(3);
+pub const STOP_MAX: Duration = Duration::from_secs(3);
 const KILL_MAX: Duration = Duration::from_secs(30);
 
 /// The user's program, which may be running or not.
@@ -83,15 +83,22 @@ impl Program {
         }
     }
 
-    /// Sends SIGTERM, and kills whatever is left after a short time.
-    pub async fn stop(&mut self) -> Result<(), Failure> {
-        if let Some((keeper, _)) = &mut self.running
-            && let Some(mut orders) = keeper.stdin.take()
-            && orders.write_all(b"stop\n").await.is_ok()
-        {
-            let _ = timeout(STOP_MAX, keeper.wait()).await;
+    /// Sends SIGTERM.
+    pub async fn terminate(&mut self) {
+        if let Some(orders) = self.running.as_mut().and_then(|(keeper, _)| keeper.stdin.as_mut()) {
+            // An error means that the program has ended.
+            let _ = orders.write_all(b"stop\n").await;
         }
-        self.kill().await.map(drop)
+    }
+
+    /// Waits at most `time` for the program's end.
+    pub async fn await_end(&mut self, time: Duration) {
+        if let Some((keeper, _)) = &mut self.running {
+            // The wait would close the pipe, which kills the program.
+            let orders = keeper.stdin.take();
+            let _ = timeout(time, keeper.wait()).await;
+            keeper.stdin = orders;
+        }
     }
 
     /// Returns the exit status once all of the program's processes are gone.

@@ -14,8 +14,8 @@ use klamm_verify::application::{Entry, Fault, History, Step};
 use tokio::time::sleep;
 
 use super::Args;
-use super::program::Program;
-use super::topics::Topics;
+use super::program::{Program, STOP_MAX};
+use super::topics::{TRANSACTIONAL_ID, Topics};
 use crate::failure::Failure;
 use crate::units;
 
@@ -31,12 +31,10 @@ const RESTART_PAUSE: Duration = Duration::from_millis(50);
 const OUTPUTS_MAX: usize = 5_000_000;
 /// If this many outputs name no input and none does, waiting for more is pointless.
 const UNMATCHED_MAX: usize = 20;
+/// A filter gets enough inputs for this many outputs.
+const OUTPUTS_PER_FAULT: usize = 12;
 /// The time for a dead program's last requests to take effect, and for outputs in other partitions to arrive.
-const IN_FLIGHT: Duration = Duration::from_millis(30);
-/// How long a program that commits as it goes may take to commit.
-const PROMPT_COMMIT: Duration = Duration::from_millis(500);
-/// The same for a program that commits on a timer: `auto.commit.interval.ms` defaults to 5 s.
-const TIMED_COMMIT: Duration = Duration::from_secs(6);
+pub const IN_FLIGHT: Duration = Duration::from_millis(30);
 
 /// Why a check ends early.
 pub enum Stop {
@@ -68,13 +66,17 @@ pub struct Session<'a> {
     pub args: &'a Args,
     pub control: &'a Control,
     pub topics: Topics<'a>,
-    program: Program,
+    pub program: Program,
     /// The groups that had members before the program started.
     others: BTreeSet<String>,
     /// The program's groups, as far as they have been seen.
     pub groups: BTreeSet<String>,
     /// How long the program may take to commit an input.
     pub commit_delay: Duration,
+    /// How many inputs the program needs for one output; above 1 for a filter.
+    pub stride: usize,
+    /// How often the program has been started again.
+    pub restarts: usize,
     /// Exits since the last new output.
     exits: u32,
     abandoned: Option<Abandoned>,
@@ -108,7 +110,9 @@ impl<'a> Session<'a> {
             topics,
             program,
             groups: BTreeSet::new(),
-            commit_delay: PROMPT_COMMIT,
+            commit_delay: Duration::ZERO,
+            stride: 1,
+            restarts: 0,
             exits: 0,
             abandoned: None,
         })
@@ -126,7 +130,9 @@ impl<'a> Session<'a> {
             }
             Err(Stop::Failure(failure)) => return Err(failure),
         }
-        self.program.stop().await?;
+        self.program.terminate().await;
+        self.program.await_end(STOP_MAX).await;
+        self.program.kill().await?;
         self.control.heal().await.context("healing the cluster")?;
         if !self.args.baseline {
             self.topics.read_to_end().await?;
@@ -147,33 +153,20 @@ impl<'a> Session<'a> {
 
     async fn play(&mut self, steps: &[Step]) -> Result<(), Stop> {
         self.warm_up().await?;
+        let mut effective = BTreeSet::new();
         for step in steps {
             self.watch(IN_FLIGHT).await?;
+            self.topics.history.missed.remove(&step.fault);
             self.strike(step).await?;
+            // One hit suffices for a fault that is repeated.
+            let missed = &mut self.topics.history.missed;
+            effective.extend(Some(step.fault).filter(|fault| !missed.contains_key(fault)));
+            missed.retain(|fault, _| !effective.contains(fault));
         }
         self.catch_up().await?;
         self.settle().await?;
         if self.args.baseline {
             self.take_baseline().await?;
-        }
-        Ok(())
-    }
-
-    async fn warm_up(&mut self) -> Result<(), Stop> {
-        self.note(self.topics.now_ms(), None, "started the program".to_owned());
-        self.program.start()?;
-        // The inputs of the start are not due: by default, a new group begins at the end of a topic.
-        self.topics.send(self.args.records).await?;
-        self.await_outputs_from(0).await?;
-        let first = self.topics.sent();
-        self.topics.history.due = first..first;
-        self.topics.send(self.args.records).await?;
-        self.catch_up_from(first).await?;
-        self.find_groups().await?;
-        if !self.await_commit(first + 1, PROMPT_COMMIT).await? {
-            self.commit_delay = TIMED_COMMIT;
-            // Until its first commit, a restarted program would begin at the end of the topic again.
-            self.await_commit(first + 1, TIMED_COMMIT).await?;
         }
         Ok(())
     }
@@ -204,7 +197,13 @@ impl<'a> Session<'a> {
     /// Waits for missing outputs, which a program that works in parallel may still write.
     async fn settle(&mut self) -> Result<(), Stop> {
         let (mut last_output, began) = (Instant::now(), Instant::now());
-        let is_complete = |topics: &Topics<'_>| topics.history.due.clone().all(|id| topics.answered.contains(&id));
+        let is_complete = |topics: &Topics<'_>| {
+            topics
+                .history
+                .due
+                .clone()
+                .all(|id| topics.answered.contains(&id) || topics.history.aborted.contains(&id))
+        };
         while (self.args.baseline || !is_complete(&self.topics)) && last_output.elapsed() < self.args.settle {
             let before = (self.topics.answered.len(), self.topics.history.outputs.len());
             self.tick().await?;
@@ -231,7 +230,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    async fn await_outputs_from(&mut self, first: usize) -> Result<(), Stop> {
+    pub async fn await_outputs_from(&mut self, first: usize) -> Result<(), Stop> {
         let (mut progressed, mut nudged, mut pause) = (Instant::now(), Instant::now(), NUDGE_MIN);
         loop {
             let behind = self.behind(first);
@@ -268,26 +267,18 @@ impl<'a> Session<'a> {
         behind.map(|(partition, _)| *partition).collect()
     }
 
-    /// Sends about two inputs for each partition.
+    /// Sends the inputs for about two outputs for each partition.
     pub async fn nudge(&mut self) -> anyhow::Result<()> {
-        self.topics.send(2 * self.topics.reached.len().max(1)).await
+        self.topics
+            .send(2 * self.stride * self.topics.reached.len().max(1))
+            .await
     }
 
-    /// Waits until the program has committed this many inputs. Returns false if it has offsets and did not.
-    pub async fn await_commit(&mut self, count: usize, patience: Duration) -> Result<bool, Stop> {
-        let began = Instant::now();
-        while self
-            .topics
-            .committed(&self.groups)
-            .await
-            .is_some_and(|done| done < count)
-        {
-            if began.elapsed() >= patience {
-                return Ok(false);
-            }
-            self.watch(IN_FLIGHT).await?;
-        }
-        Ok(true)
+    /// The number of inputs for one fault.
+    pub fn records(&self) -> usize {
+        self.args
+            .records
+            .max(self.args.records.min(OUTPUTS_PER_FAULT) * self.stride)
     }
 
     pub async fn watch(&mut self, time: Duration) -> Result<(), Stop> {
@@ -331,6 +322,7 @@ impl<'a> Session<'a> {
 
     /// Starts the program's successor, which need not wait for the dead process's session to expire.
     pub async fn restart(&mut self) -> Result<(), Stop> {
+        self.restarts += 1;
         self.evict().await?;
         let admin = self.topics.client.admin();
         let all = admin.list_transactions().await.context("listing transactions")?;
@@ -357,7 +349,7 @@ impl<'a> Session<'a> {
         let all = admin.list_transactions().await?;
         if all
             .iter()
-            .all(|one| abandoned.known_ids.contains(&one.transactional_id))
+            .all(|one| one.transactional_id == TRANSACTIONAL_ID || abandoned.known_ids.contains(&one.transactional_id))
         {
             return Ok(());
         }
@@ -374,7 +366,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    async fn evict(&mut self) -> anyhow::Result<()> {
+    pub async fn evict(&mut self) -> anyhow::Result<()> {
         for group in self.find_groups().await? {
             let evicted = self.control.evict(&group).await;
             evicted.with_context(|| format!("removing the dead program from group {group}"))?;

@@ -6,16 +6,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use klamm_client::admin::{GroupState, NewTopic};
 use klamm_client::{
-    Client, ClientConfig, Consumer, ConsumerConfig, ErrorCode, IsolationLevel, Producer, ProducerConfig, Security,
-    Start,
+    Client, ClientConfig, Consumer, ConsumerConfig, DeliveryFuture, ErrorCode, IsolationLevel, Offset, Producer,
+    ProducerConfig, Security, Start, TransactionalProducerConfig,
 };
 use klamm_control::{Info, OWN_CLIENT_ID};
 use klamm_verify::application::{History, Input, Output};
 
 use super::{Args, records};
 use crate::command_config::CommandConfig;
+use crate::dev::{Positions, positions};
 use crate::failure::Failure;
 
+pub const TRANSACTIONAL_ID: &str = "klamm-check-inputs";
 const POLL: Duration = Duration::from_millis(10);
 const READ_MAX: Duration = Duration::from_secs(60);
 
@@ -27,6 +29,8 @@ pub struct Topics<'a> {
     consumer: Consumer,
     started: Instant,
     pub history: History,
+    /// The offset of each input.
+    offsets: Vec<Offset>,
     /// The inputs that have an output.
     pub answered: BTreeSet<usize>,
     /// For each partition with inputs, the latest input that has an output.
@@ -61,6 +65,7 @@ impl<'a> Topics<'a> {
             consumer,
             started: Instant::now(),
             history: History::default(),
+            offsets: Vec::new(),
             answered: BTreeSet::new(),
             reached: BTreeMap::new(),
         })
@@ -82,8 +87,29 @@ impl<'a> Topics<'a> {
             let (record, key) = records::input(self.args, id);
             deliveries.push((key, self.producer.send(record).await.context("writing an input")?));
         }
+        self.note_inputs(at_ms, deliveries).await
+    }
+
+    /// Writes more inputs in a transaction, and aborts the transaction.
+    pub async fn send_aborted(&mut self, count: usize) -> anyhow::Result<()> {
+        let config = TransactionalProducerConfig::new(TRANSACTIONAL_ID);
+        let mut producer = self.client.transactional_producer(config).await?;
+        let transaction = producer.begin().await?;
+        let (at_ms, mut deliveries) = (self.now_ms(), Vec::new());
+        for id in self.sent()..self.sent() + count {
+            let (record, key) = records::input(self.args, id);
+            self.history.aborted.insert(id);
+            deliveries.push((key, transaction.send(record).await?));
+        }
+        self.note_inputs(at_ms, deliveries).await?;
+        Ok(transaction.abort().await?)
+    }
+
+    async fn note_inputs(&mut self, at_ms: u64, deliveries: Vec<(usize, DeliveryFuture)>) -> anyhow::Result<()> {
         for (key, delivery) in deliveries {
-            let partition = delivery.await.context("writing an input")?.partition.0;
+            let delivery = delivery.await.context("writing an input")?;
+            let partition = delivery.partition.0;
+            self.offsets.push(delivery.offset);
             self.reached.entry(partition).or_default();
             self.history.inputs.push(Input { partition, key, at_ms });
         }
@@ -134,6 +160,7 @@ impl<'a> Topics<'a> {
 
     /// Returns the history so far. The ids of further inputs start at 0 again.
     pub fn start_over(&mut self) -> History {
+        self.offsets.clear();
         self.answered.clear();
         self.reached.clear();
         std::mem::take(&mut self.history)
@@ -146,19 +173,27 @@ impl<'a> Topics<'a> {
         Ok(active.map(|group| group.group_id).collect())
     }
 
-    /// How many inputs the most advanced of these groups has committed; `None` if no group answers with offsets.
-    pub async fn committed(&self, groups: &BTreeSet<String>) -> Option<usize> {
-        let (admin, mut most) = (self.client.admin(), None);
+    /// The inputs from `first` on that one of these groups has committed; `None` if no group can have offsets.
+    pub async fn committed(&self, groups: &BTreeSet<String>, first: usize) -> Option<Vec<usize>> {
+        let mut ends: Option<BTreeMap<i32, Offset>> = None;
         for group in groups {
-            if let Ok((offsets, _)) = admin.try_group_offsets(group).await {
-                let of_input = offsets
-                    .iter()
-                    .filter(|(partition, _)| *partition.topic == self.args.input);
-                let sum: i64 = of_input.map(|(_, committed)| committed.offset.0).sum();
-                most = most.max(usize::try_from(sum).ok());
+            let Some(offsets) = self.group_offsets(group).await else {
+                continue;
+            };
+            let ends = ends.get_or_insert_default();
+            for (key, offset) in offsets.into_iter().filter(|(key, _)| *key.topic == self.args.input) {
+                let end = ends.entry(key.partition.0).or_insert(offset);
+                *end = offset.max(*end);
             }
         }
-        most
+        let ends = ends?;
+        let is_committed = |&id: &usize| ends.get(&self.history.inputs[id].partition) > Some(&self.offsets[id]);
+        Some((first..self.sent()).filter(is_committed).collect())
+    }
+
+    async fn group_offsets(&self, group: &str) -> Option<Positions> {
+        let group = self.client.admin().describe_group(group).await.ok()?;
+        positions(&self.client, &group).await.ok()
     }
 }
 

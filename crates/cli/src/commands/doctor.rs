@@ -1,5 +1,5 @@
 //! `klamm doctor`: checks step by step what a client would meet when connecting from this machine, and then the
-//! cluster's disks, bucket, clocks, partitions, backups, queues and mirrors.
+//! cluster's disks, bucket, clocks, partitions, backups, queues, streams groups and mirrors.
 //!
 //! The most common problem is that brokers advertise an address that clients cannot reach.
 

@@ -128,7 +128,7 @@ impl Schemas {
         ];
         for (subject, schema) in wanted {
             if let Some(subject) = subject {
-                let found = args.registry.client(common)?.latest(subject).await;
+                let found = args.registry.client(common).await?.latest(subject).await;
                 *schema = Some(found.map_err(refused)?.registered);
             }
         }

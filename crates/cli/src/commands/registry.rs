@@ -11,6 +11,7 @@ use klamm_client::schemas::{DecodeError, RecordPart, RegistryError, SchemaRegist
 use super::security;
 use crate::Common;
 use crate::failure::Failure;
+use crate::same_cluster::SameCluster;
 use crate::why::Places;
 
 /// How long `auto` waits for a registry, which may not be there.
@@ -27,15 +28,26 @@ pub struct RegistryArgs {
 }
 
 impl RegistryArgs {
-    pub fn client(&self, common: &Common) -> Result<SchemaRegistry, Failure> {
-        let registry = match &self.registry {
-            Some(addresses) => SchemaRegistry::new(addresses, &security(common)?),
-            None => {
-                let nodes = Places::default().addresses(common)?.join(",");
-                SchemaRegistry::at_nodes(&nodes, &security(common)?)
-            }
-        };
-        registry.map_err(refused)
+    pub async fn client(&self, common: &Common) -> Result<SchemaRegistry, Failure> {
+        let (registry, check) = self.unchecked(common)?;
+        if let Some(check) = check {
+            check.check_registry().await?;
+        }
+        Ok(registry)
+    }
+
+    /// A registry that the user has named may belong to any cluster, and needs no check.
+    fn unchecked(&self, common: &Common) -> Result<(SchemaRegistry, Option<SameCluster>), Failure> {
+        if let Some(addresses) = &self.registry {
+            return Ok((
+                SchemaRegistry::new(addresses, &security(common)?).map_err(refused)?,
+                None,
+            ));
+        }
+        let places = Places::default();
+        let nodes = places.unchecked(common)?;
+        let registry = SchemaRegistry::at_nodes(&nodes.join(","), &security(common)?).map_err(refused)?;
+        Ok((registry, Some(SameCluster::new(common, places.client(common)?, nodes)?)))
     }
 }
 
@@ -78,6 +90,8 @@ pub struct Decoder {
     key: PayloadFormat,
     value: PayloadFormat,
     registry: Option<SchemaRegistry>,
+    /// Runs at the first record that names a schema.
+    check: Option<SameCluster>,
     told: u32,
 }
 
@@ -90,6 +104,8 @@ enum Undecoded {
     Schema(#[from] DecodeError),
     #[error("no schema registry responded within {AUTO_MAX:?}")]
     TimedOut,
+    #[error("{0}")]
+    OtherCluster(String),
 }
 
 impl Decoder {
@@ -99,14 +115,17 @@ impl Decoder {
         (key, value): (PayloadFormat, PayloadFormat),
     ) -> Result<Decoder, Failure> {
         let is_asked_for = registry.registry.is_some() || [key, value].contains(&PayloadFormat::Schema);
+        let (registry, check) = match registry.unchecked(common) {
+            Ok((registry, check)) => (Some(registry), check),
+            Err(error) if is_asked_for => return Err(error),
+            // Most topics need no registry.
+            Err(_) => (None, None),
+        };
         Ok(Decoder {
             key,
             value,
-            registry: match registry.client(common) {
-                Err(error) if is_asked_for => return Err(error),
-                // Most topics need none.
-                found => found.ok(),
-            },
+            registry,
+            check,
             told: 0,
         })
     }
@@ -146,7 +165,9 @@ impl Decoder {
             PayloadFormat::Auto => self.auto(record, part).await,
             PayloadFormat::Schema => {
                 let registry = self.registry.as_ref().ok_or(DecodeError::NoSchema)?;
-                Ok(registry.decode_json(record, part).await?.map(Bytes::from))
+                let decoded = registry.decode_json(record, part).await;
+                self.check_cluster().await?;
+                Ok(decoded?.map(Bytes::from))
             }
             PayloadFormat::Json => plain(format, bytes).ok_or(Undecoded::Other("JSON")).map(Some),
             PayloadFormat::Hex | PayloadFormat::Base64 => Ok(plain(format, bytes)),
@@ -164,6 +185,9 @@ impl Decoder {
             return Ok(None);
         };
         let decoded = tokio::time::timeout(AUTO_MAX, registry.decode_json(record, part)).await;
+        if !matches!(decoded, Err(_) | Ok(Err(DecodeError::NoSchema))) {
+            self.check_cluster().await?;
+        }
         match decoded {
             Ok(Ok(decoded)) => Ok(decoded.map(Bytes::from)),
             // Bytes that look like a schema's id need not be one.
@@ -180,6 +204,14 @@ impl Decoder {
                 Err(Undecoded::TimedOut)
             }
         }
+    }
+
+    async fn check_cluster(&mut self) -> Result<(), Undecoded> {
+        let Some(check) = self.check.take() else { return Ok(()) };
+        check.check_registry().await.map_err(|failure| {
+            self.registry = None;
+            Undecoded::OtherCluster(failure.to_string())
+        })
     }
 
     fn tell(&mut self, record: &ConsumerRecord, part: RecordPart, error: Undecoded) {

@@ -126,13 +126,13 @@ fn is_json_schema(text: &str) -> bool {
 
 pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
     match command {
-        Command::List { registry } => list(common, &registry.client(common)?).await?,
+        Command::List { registry } => list(common, &registry.client(common).await?).await?,
         Command::Show {
             subject,
             version,
             registry,
         } => {
-            let registry = registry.client(common)?;
+            let registry = registry.client(common).await?;
             let found = match version {
                 Some(version) => registry.version(&subject, version).await,
                 None => registry.latest(&subject).await,
@@ -143,7 +143,7 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
             })?;
         }
         Command::Register(args) => {
-            let registry = args.registry.client(common)?;
+            let registry = args.registry.client(common).await?;
             let registered = registry
                 .register(&args.subject, &args.schema()?)
                 .await
@@ -154,7 +154,7 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
         }
         Command::Delete(args) => delete(common, &args).await?,
         Command::Check(args) => {
-            let registry = args.registry.client(common)?;
+            let registry = args.registry.client(common).await?;
             let found = registry.incompatibilities(&args.subject, &args.schema()?).await;
             let found = found.map_err(refused)?;
             let value = json!({"compatible": found.is_empty(), "messages": found});
@@ -174,7 +174,7 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
 }
 
 async fn delete(common: &Common, args: &DeleteArgs) -> Result<(), Failure> {
-    let (registry, subject) = (args.registry.client(common)?, &args.subject);
+    let (registry, subject) = (args.registry.client(common).await?, &args.subject);
     if args.preview.is_dry_run() {
         return print_dry_run(common, &delete_actions(&registry, args).await?);
     }

@@ -57,7 +57,7 @@ async fn raise(common: &Common, level: u32) -> Result<(), Failure> {
 /// The answer of the first node that has one. Nodes that were not upgraded yet have none.
 async fn ask(common: &Common, places: &Places) -> Result<Programs, Failure> {
     let (client, mut failure) = (places.client(common)?, anyhow!("there is no node to query"));
-    for address in places.addresses(common)? {
+    for address in places.addresses(common).await? {
         match client.get(&address, "/cluster/programs").await {
             Ok(body) => {
                 let read = serde_json::from_slice(&body);

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use klamm_client::TopicPartition;
-use klamm_control::{Action, AddNode, Code, Control, Error, Fault, FaultKind, InjectedFault, Target};
+use klamm_control::{Action, AddNode, AnyFault, AnyFaultKind, Code, Control, Error, InjectedFault, Target};
 use klamm_types::counted;
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
 use crate::output::{self, Table};
-use crate::{Common, partition_name};
+use crate::{Common, partition_name, units};
 
 /// Long enough for a node to start or to stop.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,7 +45,7 @@ pub enum Command {
     Fill(Victim),
     /// Stop simulating a full disk on a node.
     Free(Id),
-    /// Make the next matching requests fail, or lose their responses.
+    /// Make the next matching requests fail or wait, or lose their responses.
     Inject(Injection),
     /// List the injected request faults, and how often each has fired.
     Faults {
@@ -101,19 +101,25 @@ impl Victim {
 pub struct Injection {
     /// The kind of fault.
     #[arg(value_parser = fault_kinds())]
-    kind: FaultKind,
+    kind: AnyFaultKind,
     /// The request to hit, such as Produce or OffsetCommit.
     #[arg(long)]
     api: Option<String>,
     /// The error that the client gets, such as NOT_ENOUGH_REPLICAS.
     #[arg(long)]
     error: Option<String>,
+    /// How long the kind `delay` holds each request.
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
+    delay: Option<Duration>,
     /// How many requests to hit.
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     times: u32,
     /// Hit only requests that name this topic.
     #[arg(long)]
     topic: Option<String>,
+    /// Hit only requests that name this partition of the topic.
+    #[arg(long, requires = "topic")]
+    partition: Option<i32>,
     /// Hit only requests that name this group.
     #[arg(long)]
     group: Option<String>,
@@ -125,13 +131,8 @@ pub struct Injection {
     client_id: Option<String>,
 }
 
-fn fault_kinds() -> impl TypedValueParser<Value = FaultKind> {
-    PossibleValuesParser::new(FaultKind::ALL.map(FaultKind::name)).try_map(|name| {
-        FaultKind::ALL
-            .into_iter()
-            .find(|kind| kind.name() == name)
-            .ok_or("unknown kind")
-    })
+fn fault_kinds() -> impl TypedValueParser<Value = AnyFaultKind> {
+    PossibleValuesParser::new(AnyFaultKind::all().map(AnyFaultKind::name)).try_map(AnyFaultKind::try_from)
 }
 
 pub async fn run(common: &Common, folder: &Path, command: Command) -> Result<ExitCode, Failure> {
@@ -172,8 +173,8 @@ async fn perform(control: &Control, command: Command) -> Shown {
         Command::Status => return status(control).await,
         Command::Add { controller } => return add(control, AddNode { controller }).await,
         Command::Inject(injection) => return inject(control, injection).await,
-        Command::Faults { clear: true } => return Ok(faults(&control.clear_faults(None).await?)),
-        Command::Faults { clear: false } => return Ok(faults(&control.faults().await?)),
+        Command::Faults { clear: true } => return Ok(faults(&control.clear_any_faults(None).await?)),
+        Command::Faults { clear: false } => return Ok(faults(&control.any_faults().await?)),
         Command::Rebalance { group } => {
             let members = control.rebalance(&group).await?;
             let text = format!("told {} of group {group} to rejoin", counted(members, "member"));
@@ -230,23 +231,22 @@ async fn add(control: &Control, wanted: AddNode) -> Shown {
 }
 
 async fn inject(control: &Control, injection: Injection) -> Shown {
-    let fault = Fault {
-        kind: injection.kind,
-        api: injection.api,
-        error: injection.error,
-        times: injection.times,
-        topic: injection.topic,
-        group: injection.group,
-        transactional_id: injection.transactional_id,
-        client_id: injection.client_id,
-    };
-    let injected = control.inject(fault).await?;
+    let mut fault = AnyFault::new(injection.kind).times(injection.times);
+    fault.delay_ms = injection.delay.and_then(|time| u64::try_from(time.as_millis()).ok());
+    fault.api = injection.api;
+    fault.error = injection.error;
+    fault.topic = injection.topic;
+    fault.partition = injection.partition;
+    fault.group = injection.group;
+    fault.transactional_id = injection.transactional_id;
+    fault.client_id = injection.client_id;
+    let injected = control.inject_any(fault).await?;
     let requests = counted(injected.fault.times, "request");
     let text = format!("fault {} waits for {requests}: {}", injected.id, injected.fault);
     Ok((json!(injected), text))
 }
 
-fn faults(faults: &[InjectedFault]) -> (Value, String) {
+fn faults(faults: &[InjectedFault<AnyFault>]) -> (Value, String) {
     let mut table = Table::new(&["ID", "FIRED", "TIMES", "FAULT"]);
     for InjectedFault { id, fired, fault } in faults {
         table.row(vec![

@@ -3,6 +3,7 @@
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::nodes::look_again;
 use super::orders::Watch;
 use super::rules::Rules;
 
@@ -26,6 +27,14 @@ impl Faults {
             differs
         });
         result
+    }
+
+    /// Resolves when the fault has been removed.
+    pub async fn removal(&self, id: u64) {
+        let since = tokio::time::Instant::now();
+        while self.rules.lock().faults().any(|fault| fault.id == id) {
+            look_again(since).await;
+        }
     }
 
     pub fn watch(&self) -> watch::Receiver<Watch> {

@@ -173,6 +173,27 @@ pub fn addresses(folder: &Folder, nodes: u16, port: u16) -> anyhow::Result<Clust
     Ok(cluster)
 }
 
+/// Free ports, except that the Kafka ports are counted from `port` unless that is 0.
+pub fn temporary_addresses(nodes: u16, port: u16) -> anyhow::Result<Cluster> {
+    if port == 0 {
+        return free_addresses(nodes);
+    }
+    let last = port
+        .checked_add(nodes - 1)
+        .with_context(|| format!("--port {port} is too high for {nodes} nodes"))?;
+    // These listeners keep the system from choosing a Kafka port for another purpose.
+    let _listeners: Vec<_> = (port..=last).map(|port| TcpListener::bind(local(port))).collect();
+    let nodes = free_addresses(nodes)?.nodes.into_iter().zip(port..=last);
+    Ok(cluster(
+        nodes
+            .map(|(node, port)| Node {
+                kafka: local(port),
+                ..node
+            })
+            .collect(),
+    ))
+}
+
 fn fixed_addresses(nodes: u16, port: u16) -> anyhow::Result<Cluster> {
     if port < 2013 || port.checked_add(98 + nodes).is_none() {
         bail!(

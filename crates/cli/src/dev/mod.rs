@@ -12,6 +12,7 @@ mod commands;
 mod control;
 mod events;
 mod faults;
+mod fetchers;
 mod layout;
 mod node;
 mod nodes;
@@ -29,6 +30,7 @@ use std::process::ExitCode;
 
 use klamm_control::Control;
 
+pub use control::{Positions, positions};
 use layout::NODES_MAX;
 pub use layout::{Cluster, Folder};
 pub use nodes::Nodes;
@@ -53,9 +55,10 @@ pub struct Args {
     /// The cluster's directory; node N keeps its files in DIR/node-N.
     #[arg(long = "in", value_name = "DIR", default_value = DEFAULT_FOLDER, global = true)]
     folder: PathBuf,
-    /// The first node's Kafka port; the other nodes use the ports after it. 0 picks free ports.
-    #[arg(long, default_value_t = 9092)]
-    port: u16,
+    /// The first node's Kafka port; the other nodes use the ports after it. 0 picks free ports [default: 9092, or 0
+    /// with --temporary].
+    #[arg(long)]
+    port: Option<u16>,
     /// The port of the web console, which can also kill and start nodes; 0 picks any free port [default: the first free
     /// port from 7070].
     #[arg(long, value_name = "PORT")]
@@ -66,12 +69,12 @@ pub struct Args {
     /// Use DIR/bucket as the bucket for tiered storage and backups, also in later runs.
     #[arg(long)]
     bucket: bool,
-    /// A setting of every node, or a cluster default such as num.partitions. A node also reads its own settings from
-    /// the lines of DIR/node-N/settings.
+    /// A setting of every node, a cluster default, or one of Kafka's broker settings. A node also reads its own settings
+    /// from the lines of DIR/node-N/settings.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
     /// Run a cluster for a test: on free ports, in a directory that is removed at the end. Prints one line of JSON.
-    #[arg(long, conflicts_with_all = ["folder", "port"])]
+    #[arg(long, conflicts_with = "folder")]
     temporary: bool,
     /// End the temporary cluster when this process ends [default: the parent process].
     #[arg(long, value_name = "PID", requires = "temporary", value_parser = clap::value_parser!(i32).range(1..))]

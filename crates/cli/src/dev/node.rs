@@ -106,7 +106,7 @@ impl Process {
         match (self.ended(), self.simulated()) {
             (Some(how), _) if how.starts_with("signal: 9") => State::Killed,
             (Some(_), _) => State::Stopped,
-            _ if statistics(self.id).is_some_and(|fields| fields[0] == "T") => State::Paused,
+            _ if klamm_os::process::status(self.id).is_some_and(|status| status.is_paused) => State::Paused,
             (_, Simulated::Nothing) => State::Running,
             (_, Simulated::Cut) => State::Cut,
             (_, Simulated::Full) => State::Full,
@@ -164,18 +164,6 @@ impl Process {
     }
 }
 
-/// The fields of `/proc/PID/stat` from the state on. `None` if there is no such process.
-pub fn statistics(process: u32) -> Option<Vec<String>> {
-    fields(&std::fs::read(format!("/proc/{process}/stat")).ok()?)
-}
-
-/// The state follows the name, which is in parentheses and may contain any byte.
-fn fields(stat: &[u8]) -> Option<Vec<String>> {
-    let stat = String::from_utf8_lossy(stat);
-    let fields: Vec<String> = stat.rsplit_once(')')?.1.split_whitespace().map(str::to_owned).collect();
-    (!fields.is_empty()).then_some(fields)
-}
-
 async fn write_orders(
     mut stdin: ChildStdin,
     mut queued: mpsc::UnboundedReceiver<Order>,
@@ -211,12 +199,19 @@ async fn read_reports(
                 subject,
             }) => {
                 // The event is noted under the lock, so a caller that sees the fault as fired also finds the event.
-                let effect = shared.faults.with(|rules| {
+                let hit = shared.faults.with(|rules| {
                     let hit = rules.hit(stage, &subject)?;
                     shared.events.note(EventKind::Fault, &hit.text);
-                    Some(hit.effect)
+                    Some(hit)
                 });
-                let _ = orders.send(Order::Answer { question, effect });
+                let (effect, delay) = hit.map(|hit| (hit.effect, hit.delay)).unwrap_or_default();
+                let (orders, shared) = (orders.clone(), shared.clone());
+                tokio::spawn(async move {
+                    if let Some((time, fault)) = delay {
+                        let _ = tokio::time::timeout(time, shared.faults.removal(fault)).await;
+                    }
+                    let _ = orders.send(Order::Answer { question, effect });
+                });
             }
             // A node that has Kafka's settings also announces its start here.
             Err(_) => {}
@@ -241,20 +236,4 @@ async fn copy_log(stderr: ChildStderr, mut file: File, node: i32, shared: Arc<Sh
         }
     }
     last_words
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_state_of_a_process_follows_its_name() {
-        for (stat, expected) in [
-            (&b"12 (klamm) T 1 12 12 0"[..], Some("T")),
-            (b"12 (a) T (\xff) R 1 12", Some("R")),
-            (b"", None),
-        ] {
-            assert_eq!(fields(stat).as_ref().map(|fields| fields[0].as_str()), expected);
-        }
-    }
 }

@@ -1,6 +1,7 @@
 //! The processes of a development cluster: starts them, asks whether they are ready, and stops them.
 
 use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,6 @@ use klamm_http_client as http;
 use klamm_node::REMOVED_REASON;
 use parking_lot::Mutex;
 use serde::Deserialize;
-use tokio::net::TcpSocket;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -40,7 +40,7 @@ struct Running {
     cluster: Cluster,
     /// The latest process of each node.
     processes: BTreeMap<i32, Process>,
-    held_ports: Vec<TcpSocket>,
+    held_ports: Vec<OwnedFd>,
     is_stopping: bool,
 }
 
@@ -59,7 +59,11 @@ pub async fn look_again(since: Instant) {
 impl Nodes {
     /// Chooses the addresses of a cluster that logs only to files. Must be called on a runtime with a single thread.
     pub fn new(folder: &Folder, count: u16, port: u16, setup: Setup) -> anyhow::Result<Nodes> {
-        let cluster = layout::addresses(folder, count, port)?;
+        let cluster = if setup.is_temporary {
+            layout::temporary_addresses(count, port)?
+        } else {
+            layout::addresses(folder, count, port)?
+        };
         // If one node cannot start, none is started.
         cluster.nodes.iter().try_for_each(Node::ensure_free)?;
         folder.write(&cluster)?;

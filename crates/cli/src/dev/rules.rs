@@ -1,24 +1,30 @@
 //! Decides which requests the injected faults and the forced rebalances hit. It does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use klamm_control::{Code, Fault, FaultKind, InjectedFault, Problem};
+use klamm_control::AnyFaultKind::{Basic, Delay, LoseWrite};
+use klamm_control::{AnyFault, Code, FaultKind, InjectedFault, Problem};
 use klamm_kafka::{FaultEffect, FaultStage, FaultSubject};
 use klamm_types::ErrorCode;
 use klamm_wire::ApiKey;
 
+use super::fetchers::Fetchers;
+
 /// The limit for waiting faults. As many spent ones are remembered.
 const FAULTS_MAX: usize = 1000;
+const DELAY_MS_MAX: u64 = 3_600_000;
 
+const PARTITION: &str = "partition";
 const TOPIC: &str = "topic";
 const GROUP: &str = "group";
 const TRANSACTION: &str = "transactional_id";
 
 /// The APIs that a fault can hit, each with the names that its requests contain.
 const APIS: &[(ApiKey, &[&str])] = &[
-    (ApiKey::Produce, &[TOPIC, TRANSACTION]),
-    (ApiKey::Fetch, &[TOPIC]),
-    (ApiKey::ListOffsets, &[TOPIC]),
+    (ApiKey::Produce, &[TOPIC, PARTITION, TRANSACTION]),
+    (ApiKey::Fetch, &[TOPIC, PARTITION]),
+    (ApiKey::ListOffsets, &[TOPIC, PARTITION]),
     (ApiKey::Metadata, &[TOPIC]),
     (ApiKey::CreateTopics, &[TOPIC]),
     (ApiKey::FindCoordinator, &[GROUP, TRANSACTION]),
@@ -55,23 +61,27 @@ pub struct Rules {
     rules: Vec<Rule>,
     /// By id: a group, and those of its members that have not been told yet.
     rebalances: BTreeMap<u64, (String, BTreeSet<String>)>,
+    /// By id: the fetches that each `wait-for-consumers` has seen.
+    pub fetchers: BTreeMap<u64, Fetchers>,
 }
 
 struct Rule {
-    injected: InjectedFault,
+    injected: InjectedFault<AnyFault>,
     stage: FaultStage,
-    effects: Vec<(ApiKey, FaultEffect)>,
+    effects: Vec<(ApiKey, Option<FaultEffect>)>,
 }
 
 /// The fate of a request, and a sentence for the cluster's events.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Hit {
-    pub effect: FaultEffect,
+    pub effect: Option<FaultEffect>,
+    /// The request waits this long, or until the fault with this id is removed.
+    pub delay: Option<(Duration, u64)>,
     pub text: String,
 }
 
 impl Rules {
-    pub fn inject(&mut self, fault: Fault) -> Result<InjectedFault, Problem> {
+    pub fn inject(&mut self, fault: AnyFault) -> Result<InjectedFault<AnyFault>, Problem> {
         let effects = effects(&fault).map_err(|reason| Code::Invalid.because(reason))?;
         let waiting = self.rules.iter().filter(|rule| rule.waits()).count();
         if waiting >= FAULTS_MAX {
@@ -83,7 +93,7 @@ impl Rules {
             self.rules.remove(oldest);
         }
         let stage = match fault.kind {
-            FaultKind::LoseAck => FaultStage::After,
+            Basic(FaultKind::LoseAck) => FaultStage::After,
             _ => FaultStage::Before,
         };
         self.last_id += 1;
@@ -100,12 +110,12 @@ impl Rules {
         Ok(injected)
     }
 
-    pub fn faults(&self) -> impl Iterator<Item = &InjectedFault> {
+    pub fn faults(&self) -> impl Iterator<Item = &InjectedFault<AnyFault>> {
         self.rules.iter().map(|rule| &rule.injected)
     }
 
     /// Removes one fault or all, and returns the removed ones.
-    pub fn clear(&mut self, id: Option<u64>) -> Vec<InjectedFault> {
+    pub fn clear(&mut self, id: Option<u64>) -> Vec<InjectedFault<AnyFault>> {
         let removed = self
             .rules
             .extract_if(.., |rule| id.is_none_or(|id| id == rule.injected.id));
@@ -137,10 +147,16 @@ impl Rules {
         if !self.rebalances.is_empty() {
             watched.extend(HEARTBEATS.map(|(api, _)| (FaultStage::Before, api.code())));
         }
+        if !self.fetchers.is_empty() {
+            watched.insert((FaultStage::Before, ApiKey::Fetch.code()));
+        }
         watched
     }
 
     pub fn hit(&mut self, stage: FaultStage, subject: &FaultSubject) -> Option<Hit> {
+        if stage == FaultStage::Before && subject.api_key == ApiKey::Fetch.code() {
+            self.fetchers.values_mut().for_each(|fetchers| fetchers.note(subject));
+        }
         if stage == FaultStage::Before
             && let Some(hit) = self.tell_to_rejoin(subject)
         {
@@ -158,7 +174,8 @@ impl Rules {
             subject.client_id,
             fault.times
         );
-        Some(Hit { effect, text })
+        let delay = fault.delay_ms.map(|ms| (Duration::from_millis(ms), *id));
+        Some(Hit { effect, delay, text })
     }
 
     fn tell_to_rejoin(&mut self, subject: &FaultSubject) -> Option<Hit> {
@@ -169,7 +186,8 @@ impl Rules {
             is_due |= untold.remove(member);
         }
         is_due.then(|| Hit {
-            effect: FaultEffect::Fail(error.code()),
+            effect: Some(FaultEffect::Fail(error.code())),
+            delay: None,
             text: format!("told member {member} of group {group} to rejoin"),
         })
     }
@@ -180,21 +198,32 @@ impl Rule {
         self.injected.fired < self.injected.fault.times
     }
 
-    fn effect(&self, subject: &FaultSubject) -> Option<(ApiKey, FaultEffect)> {
+    fn effect(&self, subject: &FaultSubject) -> Option<(ApiKey, Option<FaultEffect>)> {
         let fault = &self.injected.fault;
         let &(api, effect) = self.effects.iter().find(|(api, _)| api.code() == subject.api_key)?;
+        let effect = match (fault.kind, subject.acks) {
+            (LoseWrite, Some(0 | 1)) => Some(FaultEffect::Swallow),
+            // No response could carry the error.
+            (Basic(_), Some(0)) => return None,
+            _ => effect,
+        };
+        let names_partition = |wanted| {
+            let mut topics = subject.topics.iter().zip(&subject.partitions);
+            topics.any(|(topic, partitions)| Some(topic) == fault.topic.as_ref() && partitions.contains(&wanted))
+        };
         let among = |wanted: &Option<String>, names: &[String]| wanted.as_ref().is_none_or(|name| names.contains(name));
         let matches = among(&fault.topic, &subject.topics)
+            && fault.partition.is_none_or(names_partition)
             && among(&fault.group, &subject.groups)
             && among(&fault.transactional_id, &subject.transactional_ids)
             && among(&fault.client_id, std::slice::from_ref(&subject.client_id))
-            && (subject.commits || !matches!(effect, FaultEffect::Fence | FaultEffect::TimeOut));
+            && (subject.commits || !matches!(effect, Some(FaultEffect::Fence | FaultEffect::TimeOut)));
         matches.then_some((api, effect))
     }
 }
 
-/// The APIs that a fault hits, and how. A fault that could never fire is an error, because a test would pass without it.
-fn effects(fault: &Fault) -> Result<Vec<(ApiKey, FaultEffect)>, String> {
+/// A fault that could never fire is an error, because a test would pass without it.
+fn check(fault: &AnyFault) -> Result<(), String> {
     if fault.times == 0 {
         return Err("times must be at least 1".to_owned());
     }
@@ -204,18 +233,35 @@ fn effects(fault: &Fault) -> Result<Vec<(ApiKey, FaultEffect)>, String> {
             klamm_control::OWN_CLIENT_ID
         ));
     }
+    if fault
+        .partition
+        .is_some_and(|partition| partition < 0 || fault.topic.is_none())
+    {
+        return Err("a partition needs a topic, and cannot be negative".to_owned());
+    }
+    match (fault.kind, fault.delay_ms) {
+        (Delay, Some(1..=DELAY_MS_MAX)) => Ok(()),
+        (Delay, _) => Err("delay needs a time from 1 ms to 1 h".to_owned()),
+        (kind, Some(_)) => Err(format!("{} takes no delay", kind.name())),
+        (_, None) => Ok(()),
+    }
+}
+
+/// The APIs that a fault hits, and how.
+fn effects(fault: &AnyFault) -> Result<Vec<(ApiKey, Option<FaultEffect>)>, String> {
+    check(fault)?;
     let kind = fault.kind.name();
     let api = fault.api.as_deref().map(api_named).transpose()?;
     let error = fault.error.as_deref().map(error_named).transpose()?;
-    let fail = |code: ErrorCode| FaultEffect::Fail(code.code());
+    let fail = |code: ErrorCode| Some(FaultEffect::Fail(code.code()));
     let mut effects = match (fault.kind, api, error) {
-        (FaultKind::LoseAck, ..) => vec![(
+        (Basic(FaultKind::LoseAck), ..) => vec![(
             api.unwrap_or(ApiKey::Produce),
-            error.map_or(FaultEffect::Disconnect, fail),
+            error.map_or(Some(FaultEffect::Disconnect), fail),
         )],
-        (FaultKind::FailRequest, Some(api), Some(error)) => vec![(api, fail(error))],
-        (FaultKind::FailRequest, ..) => return Err(format!("{kind} needs an api and an error")),
-        (FaultKind::FailCommit, ..) => vec![
+        (Basic(FaultKind::FailRequest), Some(api), Some(error)) => vec![(api, fail(error))],
+        (Basic(FaultKind::FailRequest), ..) => return Err(format!("{kind} needs an api and an error")),
+        (Basic(FaultKind::FailCommit), ..) => vec![
             (
                 ApiKey::OffsetCommit,
                 fail(error.unwrap_or(ErrorCode::RebalanceInProgress)),
@@ -226,8 +272,11 @@ fn effects(fault: &Fault) -> Result<Vec<(ApiKey, FaultEffect)>, String> {
             ),
         ],
         (_, _, Some(_)) => return Err(format!("{kind} takes no error")),
-        (FaultKind::FenceTransaction, ..) => vec![(ApiKey::EndTxn, FaultEffect::Fence)],
-        (FaultKind::TimeOutTransaction, ..) => vec![(ApiKey::EndTxn, FaultEffect::TimeOut)],
+        (Basic(FaultKind::FenceTransaction), ..) => vec![(ApiKey::EndTxn, Some(FaultEffect::Fence))],
+        (Basic(FaultKind::TimeOutTransaction), ..) => vec![(ApiKey::EndTxn, Some(FaultEffect::TimeOut))],
+        (Delay, ..) => vec![(api.unwrap_or(ApiKey::Produce), None)],
+        (LoseWrite, ..) => vec![(ApiKey::Produce, fail(ErrorCode::NotLeaderOrFollower))],
+        _ => return Err(format!("this version cannot inject {kind}")),
     };
     if let Some(api) = api {
         effects.retain(|(hit, _)| *hit == api);
@@ -235,12 +284,13 @@ fn effects(fault: &Fault) -> Result<Vec<(ApiKey, FaultEffect)>, String> {
             return Err(format!("{kind} cannot hit {api}"));
         }
     }
-    for (name, value) in [
-        (TOPIC, &fault.topic),
-        (GROUP, &fault.group),
-        (TRANSACTION, &fault.transactional_id),
+    for (name, is_set) in [
+        (TOPIC, fault.topic.is_some()),
+        (PARTITION, fault.partition.is_some()),
+        (GROUP, fault.group.is_some()),
+        (TRANSACTION, fault.transactional_id.is_some()),
     ] {
-        if let (Some(_), Some(&(first, _))) = (value, effects.first()) {
+        if is_set && let Some(&(first, _)) = effects.first() {
             effects.retain(|(hit, _)| APIS.iter().any(|(api, names)| api == hit && names.contains(&name)));
             if effects.is_empty() {
                 return Err(format!("{kind} cannot select {first} requests by {name}"));
@@ -279,13 +329,13 @@ mod tests {
     }
 
     fn effect(rules: &mut Rules, stage: FaultStage, subject: &FaultSubject) -> Option<FaultEffect> {
-        rules.hit(stage, subject).map(|hit| hit.effect)
+        rules.hit(stage, subject)?.effect
     }
 
     #[test]
     fn the_oldest_matching_fault_fires_as_often_as_it_may() {
         let mut rules = Rules::default();
-        let lost = Fault::new(FaultKind::LoseAck).topic("a");
+        let lost = AnyFault::new(FaultKind::LoseAck).topic("a");
         rules.inject(lost.clone().times(2)).unwrap();
         rules.inject(lost.error("request_timed_out")).unwrap();
         assert_eq!(rules.watched(), [(After, 0)].into());
@@ -302,9 +352,27 @@ mod tests {
     }
 
     #[test]
+    fn only_a_producer_with_acks_all_learns_of_a_lost_write() {
+        let mut rules = Rules::default();
+        rules
+            .inject(AnyFault::new(LoseWrite).topic("a").partition(1).times(9))
+            .unwrap();
+        let effects = [(0, 1), (1, 1), (-1, 1), (1, 0)].map(|(acks, partition)| {
+            let write = FaultSubject {
+                acks: Some(acks),
+                partitions: vec![vec![partition]],
+                ..request(ApiKey::Produce, "a")
+            };
+            effect(&mut rules, Before, &write)
+        });
+        let swallowed = Some(FaultEffect::Swallow);
+        assert_eq!(effects, [swallowed, swallowed, Some(FaultEffect::Fail(6)), None]);
+    }
+
+    #[test]
     fn only_the_commit_of_an_open_transaction_is_fenced() {
         let mut rules = Rules::default();
-        rules.inject(Fault::new(FaultKind::FenceTransaction)).unwrap();
+        rules.inject(AnyFault::new(FaultKind::FenceTransaction)).unwrap();
         let mut end = request(ApiKey::EndTxn, "");
         assert_eq!(effect(&mut rules, Before, &end), None);
         end.commits = true;
@@ -335,8 +403,8 @@ mod tests {
     #[test]
     fn a_fault_that_could_never_fire_is_refused() {
         let (request, fence) = (
-            Fault::new(FaultKind::FailRequest),
-            Fault::new(FaultKind::FenceTransaction),
+            AnyFault::new(FaultKind::FailRequest),
+            AnyFault::new(FaultKind::FenceTransaction),
         );
         for (fault, reason) in [
             (request.clone().api("Produce"), "needs an api and an error"),
@@ -351,14 +419,16 @@ mod tests {
             (fence.clone().topic("a"), "cannot select EndTxn requests by topic"),
             (fence.clone().api("Fetch"), "cannot hit Fetch"),
             (fence.clone().error("NOT_COORDINATOR"), "takes no error"),
+            (AnyFault::new(Delay), "needs a time"),
+            (AnyFault::new(LoseWrite).partition(0), "needs a topic"),
             (fence.times(0), "at least 1"),
-            (Fault::new(FaultKind::LoseAck).group("g"), "by group"),
+            (AnyFault::new(FaultKind::LoseAck).group("g"), "by group"),
         ] {
             let problem = Rules::default().inject(fault).unwrap_err();
             assert!(problem.message.contains(reason), "{problem}");
         }
         let mut rules = Rules::default();
-        let accepted = (0..=FAULTS_MAX).filter(|_| rules.inject(Fault::new(FaultKind::FailCommit)).is_ok());
+        let accepted = (0..=FAULTS_MAX).filter(|_| rules.inject(AnyFault::new(FaultKind::FailCommit)).is_ok());
         assert_eq!(accepted.count(), FAULTS_MAX);
     }
 }

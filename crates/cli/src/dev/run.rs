@@ -25,6 +25,7 @@ use crate::failure::Failure;
 use crate::output::Format;
 use crate::runtime::{block_on_this_thread, stop_signals};
 
+const DEFAULT_PORT: u16 = 9092;
 /// Commands lock the file for a moment to see whether `klamm dev` runs.
 const LOCK_ATTEMPTS: usize = 20;
 const LOCK_INTERVAL: Duration = Duration::from_millis(10);
@@ -142,14 +143,20 @@ fn prepare(args: &Args, folder: &Folder) -> Result<Nodes, Failure> {
     };
     storage.write(folder)?;
     if !args.temporary {
-        return Ok(Nodes::new(folder, count, args.port, Setup::new(&args.settings)?)?.echoing());
+        return Ok(Nodes::new(
+            folder,
+            count,
+            args.port.unwrap_or(DEFAULT_PORT),
+            Setup::new(&args.settings)?,
+        )?
+        .echoing());
     }
     let protection = Protection {
         tls: args.tls,
         sasl: args.sasl,
     };
     let setup = Setup::temporary(&args.settings, protection, folder.path())?;
-    Ok(Nodes::new(folder, count, 0, setup)?)
+    Ok(Nodes::new(folder, count, args.port.unwrap_or(0), setup)?)
 }
 
 fn announce(dev: &Dev, format: Format) -> anyhow::Result<()> {

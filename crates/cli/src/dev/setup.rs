@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use klamm_control::Security;
+use klamm_metadata::config::check_cluster_default;
 use klamm_node::config::{self, ConfigError};
 use tokio::process::Command;
 
@@ -41,6 +42,8 @@ pub struct Setup {
     pub security: Security,
     /// `KEY=VALUE`, for every node. Later ones win.
     settings: Vec<String>,
+    /// Kafka's settings that each node translates, as `KEY=VALUE`.
+    overrides: Vec<String>,
     /// The items of the list settings to which both the user and this module add.
     cluster_defaults: Vec<String>,
     super_users: Vec<String>,
@@ -60,6 +63,7 @@ impl Default for Setup {
                 properties_file: None,
             },
             settings: DEFAULTS.map(str::to_owned).to_vec(),
+            overrides: Vec::new(),
             cluster_defaults: Vec::new(),
             super_users: Vec::new(),
             initial_users: Vec::new(),
@@ -90,28 +94,47 @@ impl Setup {
     pub fn has_default(&self, name: &str) -> bool {
         let items = self.cluster_defaults.iter().flat_map(|items| items.split(';'));
         items
+            .chain(self.overrides.iter().map(String::as_str))
             .filter_map(|item| item.split_once('='))
             .any(|(key, _)| key.trim() == name)
     }
 
     /// A node reports the settings that are wrong.
     fn add(&mut self, setting: &str) -> Result<(), Failure> {
-        let (key, value) = setting.split_once('=').unwrap_or_default();
+        let Some((key, value)) = setting.split_once('=') else {
+            self.settings.push(setting.to_owned());
+            return Ok(());
+        };
+        let invalid = |reason| Failure::usage(format!("--set {key}: {reason}"));
+        let of_kafka = config::kafka_name(key);
+        let key = of_kafka.as_deref().unwrap_or(key);
+        let value = &joined(value, config::separator(key)).map_err(invalid)?;
         match key.replace(['.', '-'], "_").trim_start_matches("klamm_") {
             "cluster_defaults" => self.cluster_defaults.push(value.to_owned()),
             "super_users" => self.super_users.push(value.to_owned()),
             "initial_users" => self.initial_users.push(value.to_owned()),
-            _ => match config::read(None, &BTreeMap::new(), &[(key.to_owned(), value.to_owned())]) {
-                Err(ConfigError::ClusterSetting { name, .. }) => {
-                    let value = units::setting_value(name, value);
-                    let value = value.map_err(|reason| Failure::usage(format!("--set {key}: {reason}")))?;
-                    let prefix = format!("{name}=");
-                    self.cluster_defaults
-                        .retain(|item| !item.starts_with(&prefix) || item.contains(';'));
-                    self.cluster_defaults.push(prefix + &value);
+            _ => {
+                let value = units::setting_value(key, value).map_err(invalid)?;
+                match config::read(None, &BTreeMap::new(), &[(key.to_owned(), value.clone())]) {
+                    Err(ConfigError::ClusterSetting { name, .. })
+                        if of_kafka.is_none() || check_cluster_default(name, &value).is_ok() =>
+                    {
+                        let prefix = format!("{name}=");
+                        self.cluster_defaults
+                            .retain(|item| !item.starts_with(&prefix) || item.contains(';'));
+                        self.cluster_defaults
+                            .push(prefix + &units::setting_value(name, &value).map_err(invalid)?);
+                    }
+                    // The translation also accepts values outside Klamm's limits.
+                    Err(_) if of_kafka.is_some() => {
+                        // An earlier value would take precedence over the translated one.
+                        self.settings
+                            .retain(|item| !item.replace('_', ".").starts_with(&format!("{key}=")));
+                        self.overrides.push(format!("{key}={value}"));
+                    }
+                    _ => self.settings.push(format!("{key}={value}")),
                 }
-                _ => self.settings.push(setting.to_owned()),
-            },
+            }
         }
         Ok(())
     }
@@ -173,6 +196,7 @@ impl Setup {
         let mut command = Command::new(std::env::current_exe().context("finding the path of this program")?);
         command.args(["server", "--end-with-parent", "--dev-faults"]);
         command.args(settings.iter().flat_map(|setting| ["--set", setting]));
+        command.args(self.overrides.iter().flat_map(|setting| ["--override", setting]));
         if self.is_temporary {
             // In a test, such variables are meant for the application.
             let is_setting =
@@ -186,6 +210,17 @@ impl Setup {
             command.env("KLAMM_INITIAL_USERS", self.initial_users.join(";"));
         }
         Ok(command)
+    }
+}
+
+/// Turns a JSON array of strings, which is how the packages send a list, into a setting's value. Other text stays as it is.
+pub fn joined(value: &str, separator: &str) -> Result<String, String> {
+    match serde_json::from_str::<Vec<String>>(value) {
+        Ok(items) if items.iter().any(|item| item.contains(separator)) => {
+            Err(format!("an item of this list must not contain {separator:?}"))
+        }
+        Ok(items) => Ok(items.join(separator)),
+        Err(_) => Ok(value.to_owned()),
     }
 }
 
@@ -217,6 +252,8 @@ mod tests {
     fn settings_of_the_cluster_become_its_defaults() {
         let given = [
             "num.partitions=2",
+            "KAFKA_LOG_ROLL_HOURS=1",
+            r#"initial_users=["a=1","b=2"]"#,
             "retention.ms=1h",
             "rack=a",
             "num.partitions=4",
@@ -228,6 +265,9 @@ mod tests {
             ["log.retention.ms=3600000", "num.partitions=4", "a=1;b=2"]
         );
         assert_eq!(setup.settings[DEFAULTS.len()..], ["rack=a"]);
+        assert_eq!(setup.overrides, ["log.roll.hours=1"]);
+        assert_eq!(setup.initial_users, ["a=1;b=2"]);
+        assert!(joined(r#"["a;b"]"#, ";").is_err());
         assert!(setup.has_default("b") && !setup.has_default(REBALANCE_DELAY));
     }
 }

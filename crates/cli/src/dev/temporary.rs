@@ -1,7 +1,7 @@
 //! What makes a cluster temporary: its directory, its hold on its ports, and the process with which it ends.
 
 use std::fs::DirBuilder;
-use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,10 +9,8 @@ use std::time::Duration;
 use anyhow::Context;
 use klamm_control::{Access, Control};
 use rustix::fs::{StatVfs, statvfs};
-use tokio::net::TcpSocket;
 
 use super::layout::Node;
-use super::node::statistics;
 
 const PREFIX: &str = "klamm-temporary-";
 /// A cluster's start syncs many files one after another, which is slow on a busy disk.
@@ -20,9 +18,6 @@ const MEMORY: &str = "/dev/shm";
 const MEMORY_BYTES_MIN: u64 = 4 << 30;
 /// A pipe would stay open in the owner's forks, and a parent-death signal fires when a single thread ends.
 const OWNER_INTERVAL: Duration = Duration::from_millis(50);
-/// Positions among a process's [`statistics`].
-const THREADS: usize = 17;
-const START_TIME: usize = 19;
 
 /// A directory that only this user can enter. It is removed on drop.
 pub struct Directory(PathBuf);
@@ -89,20 +84,9 @@ fn remove_abandoned_in(parent: &Path) {
     }
 }
 
-/// Sockets that keep the system from giving a node's ports to another program while the node is down. They do not
-/// listen, so the node can still bind the ports, and connections to a dead node are refused.
-pub fn hold_ports(node: &Node) -> Vec<TcpSocket> {
-    let hold = |address: &String| {
-        let address: SocketAddr = address.parse().ok()?;
-        let socket = if address.is_ipv4() {
-            TcpSocket::new_v4()
-        } else {
-            TcpSocket::new_v6()
-        };
-        let socket = socket.ok()?;
-        socket.set_reuseaddr(true).and_then(|()| socket.bind(address)).ok()?;
-        Some(socket)
-    };
+/// Sockets that keep the system from giving a node's ports to another program while the node is down.
+pub fn hold_ports(node: &Node) -> Vec<OwnedFd> {
+    let hold = |address: &String| klamm_os::socket::hold_port(address.parse().ok()?);
     let kafka = node.kafka_addresses(true).unwrap_or_default();
     kafka.iter().chain([&node.grpc, &node.http]).filter_map(hold).collect()
 }
@@ -110,7 +94,7 @@ pub fn hold_ports(node: &Node) -> Vec<TcpSocket> {
 /// A process, told apart from later ones with the same id.
 pub struct Owner {
     id: u32,
-    started: String,
+    started: u64,
 }
 
 impl Owner {
@@ -125,17 +109,14 @@ impl Owner {
     }
 
     pub async fn end(&self) {
-        while start_time(self.id).as_ref() == Some(&self.started) {
+        while start_time(self.id) == Some(self.started) {
             tokio::time::sleep(OWNER_INTERVAL).await;
         }
     }
 }
 
-/// `None` if the process has ended, even if nobody has collected its exit status.
-fn start_time(process: u32) -> Option<String> {
-    let fields = statistics(process)?;
-    let is_zombie = fields[0] == "Z" && fields.get(THREADS)?.parse().is_ok_and(|threads: u32| threads <= 1);
-    fields.get(START_TIME).filter(|_| !is_zombie).cloned()
+fn start_time(process: u32) -> Option<u64> {
+    Some(klamm_os::process::status(process)?.start_time)
 }
 
 #[cfg(test)]

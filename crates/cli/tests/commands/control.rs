@@ -11,8 +11,8 @@ use klamm_client::{
     ProducerRecord, QueueConfig, Security, TransactionalProducerConfig,
 };
 use klamm_testkit::{
-    Action, Check, Code, Control, DevCluster, EventKind, Fault, FaultKind, Info, Launch, NewRecord, NewTopic, Read,
-    State, Target, Verdict,
+    Action, AnyFault, Check, Code, Control, DevCluster, EventKind, Fault, FaultKind, Info, Launch, NewRecord, NewTopic,
+    Read, State, Target, Verdict,
 };
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -319,4 +319,60 @@ async fn a_failed_start_and_a_check_report_their_causes() {
     let check = Check::new("orders", "invoices", ["sleep", "600"]).option("idle-timeout", "1s");
     let report = check.run_on(&cluster).await.unwrap();
     assert_eq!(report.verdict, Verdict::Inconclusive, "{}", report.text);
+}
+
+#[tokio::test]
+async fn commands_refuse_the_http_port_of_another_cluster() {
+    let single = launch().nodes(1);
+    let (meant, other) = tokio::try_join!(single.start(), single.start()).unwrap();
+    let (node, folder) = (&other.info().nodes[0], tempfile::tempdir().unwrap());
+    // A stale file of `klamm dev` leads from the bootstrap address to the other cluster.
+    let nodes = [serde_json::json!({"id": 1, "kafka": meant.brokers()[0], "grpc": "", "http": node.http})];
+    std::fs::create_dir(folder.path().join("klamm-data")).unwrap();
+    let stale = serde_json::json!({"bootstrap": "", "nodes": nodes}).to_string();
+    std::fs::write(folder.path().join("klamm-data/cluster.json"), stale).unwrap();
+    meant.write("orders", ["\0\0\0\0\x01"]).await.unwrap();
+    for line in [
+        "cluster why",
+        "cluster upgrade",
+        "quorum backup --to file",
+        "top --once",
+        "schema delete orders-value",
+        "consume orders --from beginning --max 1",
+    ] {
+        let words: Vec<&str> = ["-b", meant.bootstrap()].into_iter().chain(line.split(' ')).collect();
+        let done = crate::support::klamm_in(folder.path(), &words);
+        assert!(
+            done.stderr.contains("the HTTP port belongs to cluster"),
+            "{line}: {done:?}"
+        );
+    }
+    klamm(&["cluster", "why", "--http", &node.http]).good();
+}
+
+#[tokio::test]
+async fn a_delayed_write_succeeds_and_only_the_newer_methods_list_its_fault() {
+    let cluster = launch().nodes(1).set("log.retention.hours", 1).start().await.unwrap();
+    for topic in ["orders", "Orders"] {
+        cluster.write(topic, [topic]).await.unwrap();
+    }
+    cluster.empty_topic("orders").await.unwrap();
+    let fault = cluster
+        .inject_any(AnyFault::delay(SHORT).topic("orders"))
+        .await
+        .unwrap();
+    let producer = client(&cluster).await.producer_builder().build().unwrap();
+    let began = std::time::Instant::now();
+    producer
+        .send(ProducerRecord::to("orders").value("late"))
+        .await
+        .unwrap()
+        .await
+        .unwrap();
+    assert!(began.elapsed() >= SHORT);
+    assert_eq!(cluster.wait_for_any_fault(&fault).await.unwrap().fired, 1);
+    assert_eq!(cluster.faults().await.unwrap(), []);
+    assert_eq!(values(&cluster, "orders").await, ["late"]);
+    cluster.delete_topic("orders").await.unwrap();
+    assert_eq!(values(&cluster, "Orders").await, ["Orders"]);
 }

@@ -33,7 +33,7 @@ use std::collections::BTreeMap;
 pub use described::{DESCRIBED, Described, TIERED_STORAGE};
 pub use direct::RACK_AWARE_SELECTOR;
 pub use limits::LIMITS;
-pub use properties::broker_variables;
+pub use properties::{broker_variables, kafka_name};
 pub use table::{Class, TABLE, reference, similar_name};
 pub use translation::{Setting, Translation};
 

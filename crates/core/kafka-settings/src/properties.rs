@@ -179,6 +179,12 @@ impl Properties {
     }
 }
 
+/// The broker setting that a property or a `KAFKA_*` variable names; `None` if Kafka has no such setting.
+pub fn kafka_name(name: &str) -> Option<String> {
+    let key = key_of_variable(name, "set").unwrap_or_else(|| name.to_owned());
+    (key.starts_with(LISTENER_PREFIX) || class_of(&key).is_some()).then_some(key)
+}
+
 /// The last segment of a Java class name.
 pub(crate) fn unqualified(class: &str) -> &str {
     class.rsplit('.').next().unwrap_or(class)

@@ -39,8 +39,8 @@ pub use check::Check;
 #[cfg(feature = "in-process")]
 pub use in_process::Cluster;
 pub use klamm_control::{
-    Access, Action, AddNode, Code, Control, CreatedTopic, DevCluster, Error, Event, EventKind, Fault, FaultKind,
-    Header, Info, InjectedFault, Launch, NewRecord, NewTopic, Node as DevNode, Position, Problem, Read, Record,
-    Security, State, Target, WaitForFault,
+    Access, Action, AddNode, AnyFault, AnyFaultKind, Code, Control, CreatedTopic, DevCluster, Error, Event, EventKind,
+    Fault, FaultKind, Header, Info, InjectedFault, Launch, NewRecord, NewTopic, Node as DevNode, Position, Problem,
+    Read, Record, Security, State, Target, WaitForConsumers, WaitForFault,
 };
 pub use klamm_verify::application::{Guarantee, Report, Verdict};

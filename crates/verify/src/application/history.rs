@@ -1,6 +1,6 @@
 //! The record of one check. Times are milliseconds since its start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,8 @@ pub struct History {
     /// The inputs that must have an output. The program may skip earlier ones, because it starts at the end of the
     /// topic, and it may not have reached later ones.
     pub due: Range<usize>,
+    /// The inputs whose transaction was aborted, and which should get no output.
+    pub aborted: BTreeSet<usize>,
     /// The committed outputs, in the order in which they were read.
     pub outputs: Vec<Output>,
     /// A description of the first output that names no input.
@@ -23,6 +25,10 @@ pub struct History {
     /// How many outputs each input got when it was sent again without faults. Without a baseline, one is expected.
     pub baseline: Option<BTreeMap<usize, usize>>,
     pub timeline: Vec<Entry>,
+    /// The faults that did not reach the program as intended, each with the reason.
+    pub missed: BTreeMap<Fault, String>,
+    /// Further cases that this run has not covered.
+    pub limits: Vec<String>,
     /// Why the check gave up on the program.
     pub stall: Option<String>,
     /// The last lines that the program printed.

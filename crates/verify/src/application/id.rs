@@ -11,7 +11,8 @@ use super::UnknownName;
 /// A schema registry's serializers put a zero byte and a schema id before the JSON.
 const SCHEMA_PREFIX_BYTES: usize = 5;
 
-/// The part of an output that holds the id of its input, as a decimal number.
+/// The part of an output that holds the id of its input, as a decimal number or as the only number in a name
+/// such as `ord-7`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IdSource {
     Key,
@@ -37,7 +38,13 @@ impl IdSource {
 
 /// Quotes are allowed, because a JSON serializer adds them to a string.
 fn number(bytes: &[u8]) -> Option<usize> {
-    str::from_utf8(bytes).ok()?.trim_matches('"').parse().ok()
+    let text = str::from_utf8(bytes).ok()?.trim_matches('"');
+    if text.starts_with(['{', '[']) || !text.contains(char::is_alphabetic) {
+        return text.parse().ok();
+    }
+    text.trim_matches(|character: char| !character.is_ascii_digit())
+        .parse()
+        .ok()
 }
 
 fn field(bytes: &[u8], path: &str) -> Option<usize> {

@@ -7,7 +7,8 @@ use std::str::FromStr;
 use klamm_types::counted;
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, History, Kind, Output, Report, UnknownName, Verdict, named};
+use super::causes::{STALL, causes};
+use super::{Fault, Finding, History, Judgement, Kind, Output, Report, UnknownName, Verdict, named};
 
 /// What the program promises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,11 +36,15 @@ pub enum Order {
 }
 
 impl Expectation {
-    fn allows(self, kind: Kind) -> bool {
+    fn allows(self, kind: Kind, fault: Option<Fault>) -> bool {
         match kind {
             Kind::Lost => self.guarantee == Guarantee::AtMostOnce,
             Kind::Repeated => self.guarantee == Guarantee::AtLeastOnce,
-            Kind::Reordered => self.order == Order::Any,
+            // Even an idempotent producer sends its later batches after one has failed for good.
+            Kind::Reordered => {
+                self.order == Order::Any || matches!(fault, Some(Fault::RefuseWrite | Fault::RefuseAllWrites))
+            }
+            Kind::Aborted => self.guarantee != Guarantee::ExactlyOnce,
         }
     }
 }
@@ -52,7 +57,7 @@ struct Anomaly {
 }
 
 /// Judges a check.
-pub fn judge(history: &History, expectation: Expectation) -> Report {
+pub fn judge(history: &History, expectation: Expectation) -> Judgement {
     let mut arrivals = vec![Vec::new(); history.inputs.len()];
     for (input, output) in matched(history) {
         arrivals[input].push(output.at_ms);
@@ -60,6 +65,13 @@ pub fn judge(history: &History, expectation: Expectation) -> Report {
     let mut anomalies = lost(history, &arrivals);
     anomalies.extend(repeated(history, &arrivals));
     anomalies.extend(reordered(history, expectation.order));
+    anomalies.extend(history.aborted.iter().filter_map(|&input| {
+        Some(Anomaly {
+            kind: Kind::Aborted,
+            input,
+            at_ms: *arrivals.get(input)?.first()?,
+        })
+    }));
     let count = |kind| anomalies.iter().filter(|anomaly| anomaly.kind == kind).count();
     let mut report = Report {
         verdict: Verdict::Inconclusive,
@@ -80,7 +92,32 @@ pub fn judge(history: &History, expectation: Expectation) -> Report {
     report.timeline.sort_by_key(|entry| entry.at_ms);
     (report.verdict, report.summary) = conclude(history, &report);
     report.text = report.render(history.stall.is_some());
-    report
+    let mut likely = Vec::new();
+    if report.verdict == Verdict::Failed {
+        likely = causes(&report.findings, expectation.guarantee);
+        likely.extend(history.stall.as_ref().map(|_| STALL));
+    }
+    Judgement::new(report, likely, untested(history))
+}
+
+fn untested(history: &History) -> Vec<String> {
+    let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
+    for fault in Fault::ALL {
+        let has_run = history.timeline.iter().any(|entry| entry.fault == Some(fault));
+        let reason = history.missed.get(&fault).map(String::as_str);
+        if let Some(reason) = reason.or((!has_run).then_some("not injected")) {
+            by_reason.entry(reason).or_default().push(fault.to_string());
+        }
+    }
+    let faults = by_reason
+        .iter()
+        .map(|(reason, faults)| format!("{} ({reason})", faults.join(", ")));
+    let always =
+        "several instances at once, malformed inputs, the contents of outputs, and effects outside the output topic";
+    faults
+        .chain(history.limits.clone())
+        .chain([always.to_owned()])
+        .collect()
 }
 
 /// The outputs that name an input, each with the input's id.
@@ -99,7 +136,7 @@ fn lost(history: &History, arrivals: &[Vec<u64>]) -> Vec<Anomaly> {
     let mut passed_at = BTreeMap::<i32, u64>::new();
     let mut lost = Vec::new();
     for (id, (input, arrived)) in history.inputs.iter().zip(arrivals).enumerate().rev() {
-        if history.due.contains(&id) && arrived.len() < expected(history, id) {
+        if history.due.contains(&id) && !history.aborted.contains(&id) && arrived.len() < expected(history, id) {
             let passed = passed_at.get(&input.partition).copied();
             lost.push(Anomaly {
                 kind: Kind::Lost,
@@ -160,7 +197,7 @@ fn findings(history: &History, anomalies: &[Anomaly], expectation: Expectation) 
         let finding = grouped.entry((blamed, anomaly.kind)).or_insert_with(|| Finding {
             kind: anomaly.kind,
             inputs: Vec::new(),
-            allowed: expectation.allows(anomaly.kind),
+            allowed: expectation.allows(anomaly.kind, blamed.map(|(_, &fault)| fault)),
             at_ms: anomaly.at_ms,
             fault: blamed.map(|(_, &fault)| fault),
         });
@@ -218,8 +255,13 @@ fn conclude(history: &History, report: &Report) -> (Verdict, String) {
 }
 
 fn counts(report: &Report) -> String {
+    let aborted = report.findings.iter().filter(|finding| finding.kind == Kind::Aborted);
+    let aborted = match aborted.map(|finding| finding.inputs.len()).sum::<usize>() {
+        0 => String::new(),
+        count => format!(" It processed {} of aborted transactions.", counted(count, "input")),
+    };
     format!(
-        "Of {}, the program lost {}, repeated {} and reordered {}.",
+        "Of {}, the program lost {}, repeated {} and reordered {}.{aborted}",
         counted(report.inputs, "input"),
         report.lost,
         report.repeated,

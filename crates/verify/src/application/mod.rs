@@ -3,6 +3,7 @@
 //!
 //! Nothing here does I/O. The command runs the program, injects the faults and records a [`History`].
 
+mod causes;
 mod history;
 mod id;
 mod judge;
@@ -12,10 +13,11 @@ mod schedule;
 #[cfg(test)]
 mod tests;
 
+pub use causes::Cause;
 pub use history::{Entry, History, Input, Output};
 pub use id::IdSource;
 pub use judge::{Expectation, Guarantee, Order, judge};
-pub use report::{Finding, Kind, Report, Verdict};
+pub use report::{Finding, Judgement, Kind, Report, Verdict};
 pub use schedule::{Fault, Step, schedule};
 
 /// A name that is not one of the allowed ones.

@@ -3,12 +3,22 @@
 use klamm_types::counted;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Fault, Guarantee};
+use super::{Cause, Entry, Fault, Guarantee};
 
 /// A line of the timeline lists at most this many ranges of ids.
 const RANGES_MAX: usize = 5;
 
-/// The result of a check. `klamm check -o json` prints it.
+/// The object that `klamm check -o json` prints. [`Report`] is exhaustive in the testkit, so it cannot gain fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Judgement {
+    #[serde(flatten)]
+    pub report: Report,
+    pub causes: Vec<Cause>,
+    /// The cases about which the verdict says nothing.
+    pub untested: Vec<String>,
+}
+
+/// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     pub verdict: Verdict,
@@ -68,6 +78,25 @@ pub enum Kind {
     Lost,
     Repeated,
     Reordered,
+    /// The input got an output although its transaction was aborted.
+    Aborted,
+}
+
+impl Judgement {
+    /// Appends the causes and the untested cases to the report's text.
+    pub(super) fn new(mut report: Report, causes: Vec<Cause>, untested: Vec<String>) -> Judgement {
+        for Cause { cause, remedy } in &causes {
+            report.text += &format!("\n\nLikely cause: {cause}\nRemedy: {remedy}");
+        }
+        if report.verdict != Verdict::Inconclusive {
+            report.text += &format!("\n\nNot tested:\n  {}", untested.join("\n  "));
+        }
+        Judgement {
+            report,
+            causes,
+            untested,
+        }
+    }
 }
 
 impl Report {
@@ -99,12 +128,13 @@ impl Report {
 
 impl Finding {
     fn line(&self) -> String {
-        let kind = match self.kind {
-            Kind::Lost => "lost",
-            Kind::Repeated => "repeated",
-            Kind::Reordered => "reordered",
+        let (kind, noun) = match self.kind {
+            Kind::Lost => ("lost", "input"),
+            Kind::Repeated => ("repeated", "input"),
+            Kind::Reordered => ("reordered", "input"),
+            Kind::Aborted => ("processed", "aborted input"),
         };
-        let (inputs, ids) = (counted(self.inputs.len(), "input"), ranges(&self.inputs));
+        let (inputs, ids) = (counted(self.inputs.len(), noun), ranges(&self.inputs));
         let cause = match self.fault {
             Some(fault) => format!("after {fault}"),
             None => "before any fault".to_owned(),

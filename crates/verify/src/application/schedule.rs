@@ -1,4 +1,8 @@
 //! The faults of a check and their order, which a seed determines.
+//!
+//! A program reads, writes and commits. Each of these requests can fail for a while, fail for good, or have another
+//! outcome than its response says. Between a read and its write, and between a write and its commit, the program can
+//! die, be stopped or lose its partitions. The faults cover these cases.
 
 use std::fmt;
 use std::str::FromStr;
@@ -28,11 +32,30 @@ pub enum Fault {
     FenceTransaction,
     KillInputLeader,
     PauseOutputLeader,
+    /// One write fails with an error that clients do not retry.
+    RefuseWrite,
+    /// All writes fail like that for a while, which exhausts the program's own retries.
+    RefuseAllWrites,
+    /// A write is lost as if its leader had died before replicating it.
+    LoseWrite,
+    /// Like `KillBeforeWrite`, but for long enough that timeouts and timers expire.
+    WriteOutage,
+    /// Like `KillBeforeWrite`, but the writes to other partitions succeed.
+    PartitionOutage,
+    /// The program gets SIGTERM while its writes fail.
+    StopBeforeWrite,
+    /// The group rebalances while writes fail, and the program is killed then.
+    RebalanceBeforeWrite,
+    /// The coordinator removes the program from its group.
+    ExpireSession,
+    TimeOutTransaction,
+    /// Some inputs belong to an aborted transaction.
+    AbortInputs,
 }
 
 impl Fault {
-    /// All faults. The faults that find the most bugs come first.
-    pub const ALL: [Fault; 11] = [
+    /// All faults. New faults go last, so that `--faults` keeps its meaning.
+    pub const ALL: [Fault; 21] = [
         Fault::KillBeforeWrite,
         Fault::KillBeforeCommit,
         Fault::LoseAck,
@@ -44,6 +67,16 @@ impl Fault {
         Fault::FenceTransaction,
         Fault::KillInputLeader,
         Fault::PauseOutputLeader,
+        Fault::RefuseWrite,
+        Fault::RefuseAllWrites,
+        Fault::LoseWrite,
+        Fault::WriteOutage,
+        Fault::PartitionOutage,
+        Fault::StopBeforeWrite,
+        Fault::RebalanceBeforeWrite,
+        Fault::ExpireSession,
+        Fault::TimeOutTransaction,
+        Fault::AbortInputs,
     ];
 }
 
@@ -61,6 +94,16 @@ impl fmt::Display for Fault {
             Fault::FenceTransaction => "fence-transaction",
             Fault::KillInputLeader => "kill-input-leader",
             Fault::PauseOutputLeader => "pause-output-leader",
+            Fault::RefuseWrite => "refuse-write",
+            Fault::RefuseAllWrites => "refuse-all-writes",
+            Fault::LoseWrite => "lose-write",
+            Fault::WriteOutage => "write-outage",
+            Fault::PartitionOutage => "partition-outage",
+            Fault::StopBeforeWrite => "stop-before-write",
+            Fault::RebalanceBeforeWrite => "rebalance-before-write",
+            Fault::ExpireSession => "expire-session",
+            Fault::TimeOutTransaction => "time-out-transaction",
+            Fault::AbortInputs => "abort-inputs",
         })
     }
 }

@@ -38,6 +38,10 @@ fn history(outputs: &[usize]) -> History {
     }
 }
 
+fn judge(history: &History, expectation: Expectation) -> Report {
+    super::judge(history, expectation).report
+}
+
 fn found(history: &History, expectation: Expectation) -> Vec<(Kind, Vec<usize>, Option<Fault>)> {
     let findings = judge(history, expectation).findings.into_iter();
     findings.map(|one| (one.kind, one.inputs, one.fault)).collect()
@@ -102,6 +106,43 @@ fn order_is_expected_only_within_partitions_or_keys() {
 }
 
 #[test]
+fn an_aborted_input_needs_no_output_and_exactly_once_forbids_one() {
+    let with_abort = |outputs| History {
+        aborted: [3].into(),
+        ..history(outputs)
+    };
+    assert_eq!(found(&with_abort(&[0, 1, 2, 4, 5]), EXACTLY_ONCE), []);
+    let copied = with_abort(&[0, 1, 2, 3, 4, 5]);
+    assert!(
+        judge(&copied, EXACTLY_ONCE)
+            .text
+            .contains("Remedy: Set isolation.level=read_committed.")
+    );
+    let lenient = judge(
+        &copied,
+        Expectation {
+            guarantee: Guarantee::AtLeastOnce,
+            ..EXACTLY_ONCE
+        },
+    );
+    assert_eq!((verdict(&copied), lenient.verdict), (Verdict::Failed, Verdict::Passed));
+    assert!(lenient.summary.ends_with("processed 1 input of aborted transactions."));
+}
+
+#[test]
+fn a_verdict_lists_the_faults_that_did_not_reach_the_program() {
+    let mut history = history(&[0, 1, 2, 3, 4, 5]);
+    history
+        .missed
+        .insert(Fault::Rebalance, "the program is in no group".to_owned());
+    let untested = super::judge(&history, EXACTLY_ONCE).untested;
+    assert!(
+        untested[0].starts_with("kill-before-write, kill-before-commit, kill-output-leader, kill-coordinator, fail-")
+    );
+    assert_eq!(untested[1], "rebalance (the program is in no group)");
+}
+
+#[test]
 fn inputs_that_are_not_due_are_not_lost() {
     let mut history = history(&[1, 2, 3]);
     history.due = 1..4;
@@ -154,8 +195,10 @@ fn the_report_is_a_timeline_and_survives_json() {
    0.5 s    REPEATED 1 input after kill-program: 5
 
 FAILED (--guarantee exactly-once --seed 7)
-Of 6 inputs, the program lost 2, repeated 1 and reordered 0.";
-    assert_eq!(report.text, expected);
+Of 6 inputs, the program lost 2, repeated 1 and reordered 0.
+
+Likely cause: ";
+    assert!(report.text.starts_with(expected), "{}", report.text);
     let json = serde_json::to_string(&report).unwrap();
     assert_eq!(serde_json::from_str::<Report>(&json).unwrap(), report);
     for fault in Fault::ALL {
@@ -178,7 +221,7 @@ fn an_output_names_its_input_in_the_key_a_header_or_a_field() {
         )),
         headers: vec![Header {
             key: "from".into(),
-            value: Some(Bytes::from_static(b"5")),
+            value: Some(Bytes::from_static(b"ord-5")),
         }],
         leader_epoch: LeaderEpoch(0),
     };

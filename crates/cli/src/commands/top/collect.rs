@@ -141,7 +141,10 @@ impl Collector {
         };
         let (started, known, client) = (self.started, &self.nodes, &self.http.client);
         let asked = addresses.iter().map(|address| {
-            let asked = timeout(ASIDE_MAX, scrape(client, address, known.get(address).copied(), started));
+            let asked = timeout(
+                ASIDE_MAX,
+                scrape(client, address, known.get(address).copied(), cluster, started),
+            );
             async move { (address, asked.await.ok().flatten()) }
         });
         let mut figures = BTreeMap::new();
@@ -280,13 +283,22 @@ async fn answer<T, E: Display>(asked: impl Future<Output = Result<T, E>>) -> Res
     }
 }
 
-/// Fetches the metrics of the node at an address, and the node's id.
-async fn scrape(client: &http::Client, address: &str, known: Option<i32>, started: Instant) -> Option<(i32, Figures)> {
+/// Fetches the metrics of the node at an address, and the node's id. Ignores a node of another cluster.
+async fn scrape(
+    client: &http::Client,
+    address: &str,
+    known: Option<i32>,
+    cluster: &ClusterDescription,
+    started: Instant,
+) -> Option<(i32, Figures)> {
     let node = match known {
         Some(node) => node,
         None => {
             let status = client.get(address, "/status").await.ok()?;
             let status: serde_json::Value = serde_json::from_slice(&status).ok()?;
+            if status["cluster_id"] != cluster.cluster_id {
+                return None;
+            }
             i32::try_from(status["node_id"].as_i64()?).ok()?
         }
     };

@@ -55,6 +55,9 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         client: args.places.client(common)?,
         addresses: args.places.known(common)?,
     };
+    args.places
+        .check(common, http.addresses.as_deref().unwrap_or_default())
+        .await?;
     let config = client_config(common);
     let config = ClientConfig {
         request_timeout: config.request_timeout.min(REQUEST_MAX),

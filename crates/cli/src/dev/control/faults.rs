@@ -2,7 +2,7 @@
 
 use klamm_client::admin::{TransactionDescription, TransactionState};
 use klamm_client::{Client, ErrorCode};
-use klamm_control::{Aborted, ClearFaults, Code, Fault, Faults, InjectedFault, Problem, WaitForFault};
+use klamm_control::{Aborted, AnyFault, ClearFaults, Code, Faults, InjectedFault, Problem, WaitForFault};
 use klamm_types::counted;
 use klamm_wire::EndTxnRequest;
 
@@ -14,7 +14,7 @@ const END_WITH_NEW_EPOCH: i16 = 5;
 
 impl Dev {
     /// Returns once no request can escape the fault.
-    pub(super) async fn inject(&self, fault: Fault, wait: &Wait) -> Result<InjectedFault, Problem> {
+    pub(super) async fn inject(&self, fault: AnyFault, wait: &Wait) -> Result<InjectedFault<AnyFault>, Problem> {
         let faults = &self.nodes.shared.faults;
         // The event is noted under the lock, so that it precedes the events of the fault's hits.
         let injected = faults.with(|rules| {
@@ -37,7 +37,11 @@ impl Dev {
         Faults { faults }
     }
 
-    pub(super) async fn wait_for_fault(&self, wanted: WaitForFault, wait: &Wait) -> Result<InjectedFault, Problem> {
+    pub(super) async fn wait_for_fault(
+        &self,
+        wanted: WaitForFault,
+        wait: &Wait,
+    ) -> Result<InjectedFault<AnyFault>, Problem> {
         let id = wanted.id;
         loop {
             let found = self.faults().faults.into_iter().find(|fault| fault.id == id);

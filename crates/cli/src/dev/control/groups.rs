@@ -155,7 +155,7 @@ impl Drop for Rebalance<'_> {
     }
 }
 
-async fn describe(client: &Client, group: &str) -> Result<Option<GroupDescription>, Problem> {
+pub(super) async fn describe(client: &Client, group: &str) -> Result<Option<GroupDescription>, Problem> {
     match client.admin().describe_group(group).await {
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(None),
         described => described.map(Some).map_err(problem),
@@ -167,9 +167,9 @@ fn member_ids(group: &GroupDescription) -> BTreeSet<String> {
 }
 
 /// The offset below which a group has finished each partition.
-type Positions = BTreeMap<TopicPartition, Offset>;
+pub type Positions = BTreeMap<TopicPartition, Offset>;
 
-async fn positions(client: &Client, group: &GroupDescription) -> Result<Positions, Problem> {
+pub async fn positions(client: &Client, group: &GroupDescription) -> Result<Positions, Problem> {
     let (admin, id) = (client.admin(), &group.group_id);
     if group.group_type.is_share() {
         let offsets = admin.list_share_group_offsets(id).await.map_err(problem)?.into_iter();

@@ -1,5 +1,6 @@
 //! The control interface, as `docs/reference/control.md` describes it. This file reads requests and picks the operation.
 
+mod consumers;
 mod faults;
 mod groups;
 mod kafka;
@@ -26,6 +27,7 @@ use tokio::sync::Notify;
 
 use super::nodes::Nodes;
 use crate::failure::Failure;
+pub use groups::{Positions, positions};
 pub use wait::Wait;
 
 /// Where the interface is served. Schema registries have paths of their own under `/v1`.
@@ -115,6 +117,9 @@ impl Dev {
             "find" => reply(self.find(&parse(request)?, wait).await?),
             "add-node" => reply(self.add_node(parse(request)?, wait).await?),
             "create-topic" => reply(self.create_topic(parse(request)?, wait).await?),
+            "delete-topic" => reply(self.delete_topic(parse(request)?, wait).await.map(|()| Nothing {})?),
+            "empty-topic" => reply(self.empty_topic(parse(request)?, wait).await.map(|()| Nothing {})?),
+            "wait-for-consumers" => reply(self.wait_for_consumers(&parse(request)?, wait).await?),
             "write" => reply(self.write(parse(request)?, wait).await?),
             "read" => reply(self.read(&parse(request)?, wait).await?),
             "wait-for-group" => reply(self.wait_for_group(&parse(request)?, wait).await.map(|()| Nothing {})?),

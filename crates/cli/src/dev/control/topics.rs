@@ -1,23 +1,27 @@
-//! The operations that create, write and read topics.
+//! The operations that create, write, read, empty and delete topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_client::admin::{self, OffsetSpec, TransactionState};
+use klamm_client::admin::{self, Admin, AlterConfig, ConfigResource, DeleteBefore, OffsetSpec, TransactionState};
 use klamm_client::{
-    Client, ClientConfig, ConsumerConfig, ConsumerRecord, IsolationLevel, Offset, PartitionId, ProducerConfig,
-    ProducerRecord, TopicPartition,
+    Client, ClientConfig, ConsumerConfig, ConsumerRecord, ErrorCode, IsolationLevel, Offset, PartitionId,
+    ProducerConfig, ProducerRecord, TopicPartition,
 };
-use klamm_control::{Code, CreatedTopic, Header, NewRecord, NewTopic, Position, Problem, Read, Record, Records, Write};
+use klamm_control::{
+    Code, CreatedTopic, Header, NewRecord, NewTopic, Position, Problem, Read, Record, Records, Topic, Write,
+};
 use klamm_types::counted;
 
 use super::kafka::problem;
 use super::{Dev, Wait, refused};
+use crate::dev::setup::joined;
 
 const READ_BYTES_MAX: usize = 64 << 20;
 /// What a record and each of its headers count beside their contents.
 const OVERHEAD_BYTES: usize = 64;
+const POLICY: &str = "cleanup.policy";
 
 impl Dev {
     pub(super) async fn create_topic(&self, wanted: NewTopic, wait: &Wait) -> Result<CreatedTopic, Problem> {
@@ -29,7 +33,7 @@ impl Dev {
             topic = topic.replication_factor(count);
         }
         for (name, value) in wanted.settings {
-            let value = crate::units::setting_value(&name, &value);
+            let value = joined(&value, ",").and_then(|value| crate::units::setting_value(&name, &value));
             let value = value.map_err(|reason| Code::Invalid.because(format!("{name}: {reason}")))?;
             topic = topic.config(name, value);
         }
@@ -45,6 +49,25 @@ impl Dev {
             partitions: created.partitions,
             replication_factor: created.replication_factor,
         })
+    }
+
+    pub(super) async fn delete_topic(&self, Topic { topic }: Topic, wait: &Wait) -> Result<(), Problem> {
+        let admin = self.client(wait).await?.admin();
+        admin.delete_and_purge_topic(&topic).await.map_err(problem)?;
+        self.note(&format!("delete topic {topic}"));
+        Ok(())
+    }
+
+    pub(super) async fn empty_topic(&self, Topic { topic }: Topic, wait: &Wait) -> Result<(), Problem> {
+        if klamm_metadata::config::is_internal_topic(&topic) || topic == "_schemas" {
+            return Err(Code::Refused.because(format!("topic {topic} holds the cluster's own state")));
+        }
+        let admin = self.client(wait).await?.admin();
+        self.note(&format!("empty topic {topic}"));
+        // The task restores the cleanup policy even if the operation times out.
+        tokio::spawn(empty(admin, topic, Wait::new(wait.timeout)))
+            .await
+            .map_err(refused)?
     }
 
     pub(super) async fn write(&self, wanted: Write, wait: &Wait) -> Result<Records<Position>, Problem> {
@@ -121,6 +144,49 @@ impl Dev {
             .await;
         }
     }
+}
+
+/// DeleteRecords needs the cleanup policy `delete`, which a compacted topic therefore gets for the moment.
+async fn empty(admin: Admin, topic: String, wait: Wait) -> Result<(), Problem> {
+    let resource = ConfigResource::Topic(topic.clone());
+    let settings = admin.describe_configs(&resource).await.map_err(problem)?;
+    let policy = settings
+        .into_iter()
+        .find(|setting| setting.name == POLICY)
+        .and_then(|setting| setting.value);
+    let deleting = wait.limit("empty-topic", delete_records(&admin, &topic, &wait));
+    let Some(policy) = policy.filter(|policy| !policy.contains("delete")) else {
+        return deleting.await;
+    };
+    let set = |value| {
+        [AlterConfig::Set {
+            name: POLICY.to_owned(),
+            value,
+        }]
+    };
+    admin
+        .alter_configs(&resource, &set("delete".to_owned()))
+        .await
+        .map_err(problem)?;
+    let deleted = deleting.await;
+    admin.alter_configs(&resource, &set(policy)).await.map_err(problem)?;
+    deleted
+}
+
+async fn delete_records(admin: &Admin, topic: &str, wait: &Wait) -> Result<(), Problem> {
+    for described in admin.describe_topic(topic).await.map_err(problem)?.partitions {
+        while let Err(error) = admin
+            .delete_records(topic, PartitionId(described.partition), DeleteBefore::End)
+            .await
+        {
+            // The leader may not know the new policy yet.
+            if error.code() != Some(ErrorCode::PolicyViolation) {
+                return Err(problem(error));
+            }
+            wait.pause(error.to_string()).await;
+        }
+    }
+    Ok(())
 }
 
 /// The unread offsets of a partition.

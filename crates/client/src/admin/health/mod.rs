@@ -11,7 +11,7 @@ use futures_util::{StreamExt, stream};
 use klamm_types::ErrorCode;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Admin, AdminError, ClusterBroker, ConfigResource, Kind, Mirror, TopicDescription};
+use super::{Admin, AdminError, ClusterBroker, ConfigResource, GroupListing, Kind, Mirror, TopicDescription};
 use crate::error::RequestError;
 
 /// The time for one request, including its retries. Brokers wait two seconds for each other.
@@ -25,7 +25,7 @@ const REQUESTS_AT_ONCE: usize = 16;
 #[non_exhaustive]
 pub struct Problem {
     pub area: ProblemArea,
-    /// The topic, share group or mirror. `None` if the problem concerns the whole area.
+    /// The topic, group or mirror. `None` if the problem concerns the whole area.
     pub name: Option<String>,
     pub severity: Severity,
     pub text: String,
@@ -42,6 +42,7 @@ pub enum ProblemArea {
     Mirror,
     Disk,
     Backup,
+    StreamsGroup,
 }
 
 /// How serious a problem is, beginning with the worst.
@@ -55,7 +56,7 @@ pub enum Severity {
 }
 
 impl ProblemArea {
-    /// "topic", "queue", "mirror", "disk" or "backup".
+    /// "topic", "queue", "mirror", "disk", "backup" or "streams group".
     pub fn noun(self) -> &'static str {
         match self {
             ProblemArea::Topic => "topic",
@@ -63,14 +64,15 @@ impl ProblemArea {
             ProblemArea::Mirror => "mirror",
             ProblemArea::Disk => "disk",
             ProblemArea::Backup => "backup",
+            ProblemArea::StreamsGroup => "streams group",
         }
     }
 }
 
 impl Admin {
     /// Offline disks, late backups, partitions with too few replicas, set-aside records, an unfinished recovery, stalled
-    /// queues and failed mirrors, the worst first. Topics, groups and brokers that the user may not describe are
-    /// not checked.
+    /// queues, streams groups that are not ready, and failed mirrors, the worst first. Topics, groups and brokers that the
+    /// user may not describe are not checked.
     ///
     /// ```no_run
     /// # async fn example(client: klamm_client::Client) -> Result<(), klamm_client::admin::AdminError> {
@@ -95,15 +97,15 @@ impl Admin {
                 topics,
                 deadline: Instant::now() + SURVEY_TIME_MAX,
             };
-            let (storage, recovery, topics, queues, mirrors) = join5(
+            let (storage, recovery, topics, groups, mirrors) = join5(
                 survey.storage(),
                 survey.recovery(),
                 survey.topics(),
-                survey.queues(),
+                survey.groups(),
                 survey.mirrors(),
             )
             .await;
-            let mut problems = [storage, recovery, topics, queues, mirrors].concat();
+            let mut problems = [storage, recovery, topics, groups, mirrors].concat();
             problems.sort_by_key(|problem| problem.severity);
             Ok(problems)
         })
@@ -154,15 +156,15 @@ impl Survey<'_> {
         problems.collect()
     }
 
-    async fn queues(&self) -> Vec<Problem> {
+    async fn groups(&self) -> Vec<Problem> {
         let mut problems = Vec::from_iter(rules::of_coordinators(&self.topics));
         let (mut listings, mut checks) = (Vec::new(), Vec::new());
         for broker in self.brokers.iter().filter(|broker| !broker.fenced) {
-            listings.push(self.share_groups_at(broker));
+            listings.push(self.groups_at(broker));
         }
         for listed in join_all(listings).await {
             match listed {
-                Ok(groups) => checks.extend(groups.into_iter().map(|group| self.queue(group))),
+                Ok(groups) => checks.extend(groups.into_iter().map(|group| self.group(group))),
                 Err(reason) => problems.push(rules::unchecked(ProblemArea::Queue, None, &reason)),
             }
         }
@@ -170,7 +172,7 @@ impl Survey<'_> {
         problems
     }
 
-    async fn share_groups_at(&self, broker: &ClusterBroker) -> Result<Vec<String>, String> {
+    async fn groups_at(&self, broker: &ClusterBroker) -> Result<Vec<GroupListing>, String> {
         // A broker that is loading its groups is asked again, but an unreachable broker is not.
         let attempt = || async {
             match self.admin.list_groups_at(broker.id).await {
@@ -179,13 +181,21 @@ impl Survey<'_> {
             }
         };
         let listed = self.ask(async { self.admin.retry(Kind::Read, attempt).await? }).await;
-        let groups = listed
-            .map_err(|reason| format!("broker {}: {reason}", broker.id))?
-            .into_iter();
-        Ok(groups
-            .filter(|group| group.group_type.is_share())
-            .map(|group| group.group_id)
-            .collect())
+        listed.map_err(|reason| format!("broker {}: {reason}", broker.id))
+    }
+
+    async fn group(&self, listed: GroupListing) -> Vec<Problem> {
+        if listed.group_type.is_share() {
+            return self.queue(listed.group_id).await;
+        }
+        if listed.state.to_string() != "NotReady" {
+            return Vec::new();
+        }
+        let statuses = self.ask(async { Ok(self.admin.describe_streams_group(&listed.group_id).await?.statuses) });
+        vec![rules::of_unready_streams_group(
+            &listed.group_id,
+            &statuses.await.unwrap_or_default(),
+        )]
     }
 
     async fn queue(&self, group: String) -> Vec<Problem> {

@@ -226,6 +226,22 @@ fn some_of(items: &[impl Display]) -> String {
     }
 }
 
+/// Apache Kafka reports no `statuses`.
+pub(super) fn of_unready_streams_group(group: &str, statuses: &[String]) -> Problem {
+    let cause = match statuses {
+        [] => "its topics are missing or do not fit its topology".to_owned(),
+        _ => statuses.join("; "),
+    };
+    Problem {
+        area: ProblemArea::StreamsGroup,
+        name: Some(group.to_owned()),
+        severity: Severity::Critical,
+        text: format!("not ready: {cause}"),
+        advice: "the application processes nothing until its topics are right; `klamm group describe` lists them"
+            .to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use klamm_types::{NodeId, TopicId};

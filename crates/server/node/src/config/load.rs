@@ -193,11 +193,13 @@ fn flatten(key: &str, value: &toml::Value, pairs: &mut Vec<(String, String)>) {
                 flatten(&format!("{key}_{inner}"), value, pairs);
             }
         }
-        other => {
-            let separator = declared(key).map_or(",", Setting::separator);
-            pairs.push((key.to_owned(), text_of(other, separator)));
-        }
+        other => pairs.push((key.to_owned(), text_of(other, separator(key)))),
     }
+}
+
+/// The text between the items of a setting that is a list.
+pub fn separator(key: &str) -> &'static str {
+    declared(key).map_or(",", Setting::separator)
 }
 
 fn text_of(value: &toml::Value, separator: &str) -> String {

@@ -20,6 +20,7 @@ pub use address::{ControllerAddress, Listener, NamedAddress, Role};
 pub use declared::{NodeConfig, SETTINGS, Setting};
 pub(crate) use initial::InitialUser;
 pub use kafka::{Loaded, Sources};
+pub use klamm_kafka_settings::kafka_name;
 pub use listener::HostLimit;
-pub use load::{ConfigError, Source, example_file, load, read};
+pub use load::{ConfigError, Source, example_file, load, read, separator};
 pub use security::{HttpConsole, ListenerProtocol, Principals};

@@ -53,7 +53,13 @@ pub enum FaultStage {
 pub struct FaultSubject {
     pub api_key: i16,
     pub client_id: String,
+    /// The client's address, which identifies the connection.
+    pub peer: String,
     pub topics: Vec<String>,
+    /// The partitions of each of `topics`.
+    pub partitions: Vec<Vec<i32>>,
+    /// Set for Produce.
+    pub acks: Option<i16>,
     pub groups: Vec<String>,
     pub transactional_ids: Vec<String>,
     /// Set for the heartbeat of a member that has joined its group.
@@ -68,6 +74,8 @@ pub enum FaultEffect {
     Fail(i16),
     /// The connection closes instead of a response.
     Disconnect,
+    /// A write is dropped, and its producer gets no error.
+    Swallow,
     /// Another producer takes the transactional id before the commit.
     Fence,
     /// The transaction is aborted before the commit.
@@ -88,10 +96,11 @@ impl Watched {
         if client.listener.is_inside || !(watches(FaultStage::Before) || watches(FaultStage::After)) {
             return None;
         }
-        let (client, summary) = (client.clone(), Summary::of(request, &client.image())?);
+        let mut summary = Summary::of(request, &client.image())?;
+        summary.subject.peer = client.peer.to_string();
         Some(Box::new(Watched {
             source,
-            client,
+            client: client.clone(),
             summary,
         }))
     }
@@ -99,10 +108,17 @@ impl Watched {
     /// Takes the place of [`dispatch::start_produce`].
     pub fn start_produce(self: Box<Self>, request: Request) -> BoxFuture<'static, Result<Started, RequestError>> {
         Box::pin(async move {
-            if let Some(FaultEffect::Fail(code)) = self.choose(FaultStage::Before).await {
-                self.keep_order();
-                let refusal = refusal::instead(&self.summary, code);
-                return Ok(Started::InFlight(std::future::ready(refusal).boxed()));
+            let replacement = match self.choose(FaultStage::Before).await {
+                Some(FaultEffect::Fail(code)) => {
+                    self.keep_order();
+                    Some(refusal::instead(&self.summary, code))
+                }
+                Some(FaultEffect::Swallow) if self.summary.subject.acks == Some(0) => Some(Ok(Reply::Nothing)),
+                Some(FaultEffect::Swallow) => Some(refusal::instead(&self.summary, ErrorCode::None.code())),
+                _ => None,
+            };
+            if let Some(answer) = replacement {
+                return Ok(Started::InFlight(std::future::ready(answer).boxed()));
             }
             Ok(match dispatch::start_produce(self.client.clone(), request).await? {
                 Started::InFlight(answer) => Started::InFlight(Box::pin(async move { self.after(answer.await).await })),
@@ -190,7 +206,7 @@ impl Watched {
                 version: END_WITH_NEW_EPOCH,
                 connection: None,
             }),
-            FaultEffect::Fail(_) | FaultEffect::Disconnect => return,
+            FaultEffect::Fail(_) | FaultEffect::Disconnect | FaultEffect::Swallow => return,
         };
         let code = match self.client.transactions().coordinate_transaction(call).await {
             Ok(transactions::Reply::Init(code, _) | transactions::Reply::End(code, _)) | Err(code) => code,

@@ -115,7 +115,8 @@ fn entries<'a, P, T>(
 }
 
 fn produce(asked: &Summary, error_code: i16) -> Answer {
-    let base_offset = -1;
+    // Clients expect a valid offset for a swallowed write.
+    let base_offset = if error_code == ErrorCode::None.code() { 0 } else { -1 };
     let responses = entries(
         asked,
         |index| {

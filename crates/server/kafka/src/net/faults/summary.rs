@@ -82,11 +82,15 @@ impl Summary {
             is_incremental_fetch: false,
         };
         summary.read_of_topics(&request.body())?;
-        let names = summary.topics.iter().filter_map(|topic| match topic.key() {
+        let name = |topic: &Topic| match topic.key() {
             TopicKey::Name(name) => Some(name.to_owned()),
             TopicKey::Id(id) => Some(image.live_topic(TopicId(id))?.name.to_string()),
-        });
-        summary.subject.topics = names.collect();
+        };
+        let named = summary
+            .topics
+            .iter()
+            .filter_map(|topic| Some((name(topic)?, topic.partitions.clone())));
+        (summary.subject.topics, summary.subject.partitions) = named.unzip();
         Some(summary)
     }
 
@@ -98,9 +102,7 @@ impl Summary {
         match self.key {
             ApiKey::Produce => {
                 let asked: wire::ProduceRequest<'_> = self.decode(body)?;
-                if asked.acks == 0 {
-                    return None;
-                }
+                self.subject.acks = Some(asked.acks);
                 self.transaction(asked.transactional_id);
                 for topic in &asked.topic_data {
                     let data = topic.partition_data.iter();
