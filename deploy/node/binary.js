@@ -2,14 +2,31 @@
 "use strict";
 
 const { spawn } = require("node:child_process");
+const { existsSync } = require("node:fs");
 const path = require("node:path");
+const { klammPlatform } = require("../../package.json");
 const { KlammError, toCamelCase } = require("./values.js");
 
 const binaryPath = () => path.join(__dirname, "bin", "klamm");
 
+// Why the package's own binary cannot run on this platform; null if it can.
+function platformProblem() {
+  if (!["linux", "darwin"].includes(process.platform)) return "Klamm runs only on Linux and macOS; on Windows, use WSL";
+  const platform = `${process.platform}-${process.arch}`;
+  if (!klammPlatform || klammPlatform === platform) return null;
+  return `this package is for ${klammPlatform}, not ${platform}: install Klamm from source, or pass \`binary\``;
+}
+
+function ownBinary(failure) {
+  const missing = "the binary has not been built: allow the package's install script, or pass `binary`";
+  const problem = platformProblem() ?? (existsSync(binaryPath()) ? null : missing);
+  if (problem) throw new KlammError("not-started", `${failure}: ${problem}`);
+  return binaryPath();
+}
+
 // `line` resolves to the first line of JSON that klamm prints. Without such a line it rejects with `failure` and the cause.
 function launch(binary, args, failure, options) {
-  const child = spawn(binary ?? binaryPath(), args, { ...options, stdio: ["ignore", "pipe", "pipe"] });
+  const child = spawn(binary ?? ownBinary(failure), args, { ...options, stdio: ["ignore", "pipe", "pipe"] });
   const ended = new Promise((resolve) => child.on("exit", resolve).on("error", resolve));
   const line = new Promise((resolve, reject) => {
     let [stdout, stderr] = ["", ""];
@@ -25,4 +42,4 @@ function launch(binary, args, failure, options) {
   return { child, ended, line: line.then((text) => toCamelCase(JSON.parse(text))) };
 }
 
-module.exports = { binaryPath, launch };
+module.exports = { binaryPath, launch, platformProblem };

@@ -6,9 +6,11 @@ const { toFlags } = require("./values.js");
 
 const duration = (ms) => (ms === undefined ? undefined : `${ms}ms`);
 
-async function check(command, { binary, cwd, env, idleTimeoutMs, settleMs, ...options } = {}) {
+async function check(command, { binary, cwd, env, idleTimeoutMs, outageMs, settleMs, ...options } = {}) {
   if (!Array.isArray(command)) throw new TypeError("the command must be an array of strings");
-  const flags = toFlags({ ...options, idleTimeout: duration(idleTimeoutMs), settle: duration(settleMs), endWith: process.pid });
+  const times = { idleTimeout: duration(idleTimeoutMs), outage: duration(outageMs), settle: duration(settleMs) };
+  for (const name of Object.keys(times)) times[name] ??= options[name];
+  const flags = toFlags({ ...options, ...times, endWith: process.pid });
   const args = ["check", "-o", "json", ...flags, "--", ...command];
   const { line, ended } = launch(binary, args, "the check gave no verdict", { cwd, env });
   const report = await line;

@@ -5,7 +5,7 @@ const http = require("node:http");
 const { json } = require("node:stream/consumers");
 const { launch } = require("./binary.js");
 const { check } = require("./check.js");
-const { KlammError, decodeRecord, encodeRecord, toCamelCase, toFlags, toSnakeCase } = require("./values.js");
+const { KlammError, decodeRecord, encodeRecord, requireOptions, toCamelCase, toFlags, toSnakeCase, toStrings } = require("./values.js");
 
 // The cluster's own timeout error says what was missing, so the socket waits this much longer.
 const GRACE_MS = 30_000;
@@ -22,7 +22,8 @@ class Cluster {
   #binary;
   #isShutDown = false;
 
-  static async start({ binary, timeoutMs = 30_000, ...options } = {}) {
+  static async start(given) {
+    const { binary, timeoutMs = 30_000, ...options } = requireOptions(given);
     const flags = toFlags({ nodes: 3, ...options, owner: process.pid });
     const launched = launch(binary, ["dev", "--temporary", ...flags], "the cluster did not start");
     const ready = await launched.line;
@@ -34,6 +35,7 @@ class Cluster {
   constructor(ready, launched, options) {
     if (!launched) throw new TypeError("use `await Cluster.start(options)` to start a cluster");
     this.bootstrap = ready.bootstrap;
+    this.brokers = ready.bootstrap.split(",");
     this.registry = ready.registry;
     this.console = ready.console;
     this.security = ready.security;
@@ -65,15 +67,15 @@ class Cluster {
   }
 
   addNode(options) {
-    return this.#call("add-node", options);
+    return this.#call("add-node", requireOptions(options));
   }
 
   async heal(options) {
-    await this.#call("heal", options);
+    await this.#call("heal", requireOptions(options));
   }
 
   async events(options) {
-    return (await this.#call("events", options)).events;
+    return (await this.#call("events", requireOptions(options))).events;
   }
 
   async formatEvents({ sinceMs = 0 } = {}) {
@@ -127,26 +129,38 @@ class Cluster {
     return this.#act("free", target);
   }
 
-  createTopic(topic, { settings = {}, ...options } = {}) {
-    const strings = Object.fromEntries(Object.entries(settings).map(([key, value]) => [key, String(value)]));
-    return this.#call("create-topic", { ...options, topic, settings: strings });
+  async createTopic(topic, given) {
+    const { settings = {}, ...options } = requireOptions(given);
+    return this.#call("create-topic", { ...options, topic, settings: Object.fromEntries(toStrings(settings)) });
+  }
+
+  async deleteTopic(topic) {
+    await this.#call("delete-topic", { topic });
+  }
+
+  async emptyTopic(topic) {
+    await this.#call("empty-topic", { topic });
   }
 
   async write(topic, records, options) {
     if (!Array.isArray(records)) throw new TypeError("the records must be an array");
-    return (await this.#call("write", { ...options, topic, records: records.map(encodeRecord) })).records;
+    return (await this.#call("write", { ...requireOptions(options), topic, records: records.map(encodeRecord) })).records;
   }
 
   async read(topic, options) {
-    return (await this.#call("read", { ...options, topic })).records.map(decodeRecord);
+    return (await this.#call("read", { ...requireOptions(options), topic })).records.map(decodeRecord);
   }
 
   async waitForGroup(group, options) {
-    await this.#call("wait-for-group", { ...options, group });
+    await this.#call("wait-for-group", { ...requireOptions(options), group });
+  }
+
+  async waitForConsumers(group, options) {
+    return (await this.#call("wait-for-consumers", { ...requireOptions(options), group })).members;
   }
 
   async rebalance(group, options) {
-    return (await this.#call("rebalance", { ...options, group })).members;
+    return (await this.#call("rebalance", { ...requireOptions(options), group })).members;
   }
 
   async evict(group) {
@@ -158,11 +172,11 @@ class Cluster {
   }
 
   inject(kind, options) {
-    return this.#call("inject", { ...options, kind });
+    return this.#call("inject", { ...requireOptions(options), kind });
   }
 
   waitForFault(fault, options) {
-    return this.#call("wait-for-fault", { ...options, id: fault.id });
+    return this.#call("wait-for-fault", { ...requireOptions(options), id: fault.id ?? fault });
   }
 
   async faults() {
@@ -170,11 +184,11 @@ class Cluster {
   }
 
   async clearFaults(fault) {
-    return (await this.#call("clear-faults", { id: fault?.id })).faults;
+    return (await this.#call("clear-faults", { id: fault?.id ?? fault })).faults;
   }
 
   check(command, options) {
-    return check(command, { ...options, in: this.folder, binary: this.#binary });
+    return check(command, { ...requireOptions(options), in: this.folder, binary: this.#binary });
   }
 
   #act(operation, target) {

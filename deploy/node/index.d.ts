@@ -1,12 +1,14 @@
 /// <reference types="node" />
 
-export type Settings = Readonly<Record<string, string | number | boolean>>;
+export type Settings = Readonly<Record<string, string | number | boolean | readonly (string | number)[]>>;
 
 export interface ClusterOptions {
   /** The default is 3. */
   nodes?: number;
   /** Settings for every node. */
   settings?: Settings;
+  /** The first node's port; the other nodes use the ports after it. The default is free ports. */
+  port?: number;
   tls?: boolean;
   sasl?: boolean;
   /** The default limit of each operation: 30,000 unless it is given. */
@@ -78,6 +80,11 @@ export interface NewRecord {
   partition?: number;
 }
 
+/** A record whose headers have the form that KafkaJS uses. */
+export interface Message extends Omit<NewRecord, "headers"> {
+  headers?: Readonly<Record<string, Bytes | null | readonly Bytes[]>>;
+}
+
 export interface Position {
   partition: number;
   offset: number;
@@ -90,7 +97,7 @@ export interface StoredRecord extends Position {
   headers: { name: string; value: Buffer | null }[];
 }
 
-export type FaultKind = "lose-ack" | "fail-commit" | "fence-transaction" | "time-out-transaction" | "fail-request";
+export type FaultKind = "lose-ack" | "lose-write" | "delay" | "fail-commit" | "fence-transaction" | "time-out-transaction" | "fail-request";
 
 export interface FaultOptions {
   /** How many requests the fault hits. The default is 1. */
@@ -99,7 +106,10 @@ export interface FaultOptions {
   api?: string;
   /** Kafka's name of the error, such as `NOT_ENOUGH_REPLICAS`. */
   error?: string;
+  /** How long the kind `delay` holds each request. */
+  delayMs?: number;
   topic?: string;
+  partition?: number;
   group?: string;
   transactionalId?: string;
   clientId?: string;
@@ -128,6 +138,8 @@ export class Cluster {
 
   /** The value for `bootstrap.servers`. */
   readonly bootstrap: string;
+  /** The same addresses as a list. */
+  readonly brokers: string[];
   /** The URL of the schema registry. */
   readonly registry: string;
   /** The URL of the web console. */
@@ -165,12 +177,18 @@ export class Cluster {
   free(node: number | Node): Promise<Node>;
 
   createTopic(topic: string, options?: TopicOptions): Promise<Topic>;
+  /** Deletes a topic for good, so that its name is free. */
+  deleteTopic(topic: string): Promise<void>;
+  /** Deletes all records of a topic. Offsets continue where they ended. */
+  emptyTopic(topic: string): Promise<void>;
   /** Writes records or plain values. */
-  write(topic: string, records: readonly (Bytes | NewRecord)[], options?: Timeout): Promise<Position[]>;
+  write(topic: string, records: readonly (Bytes | NewRecord | Message)[], options?: Timeout): Promise<Position[]>;
   /** The whole topic, by partition and offset. With `count`, first waits for at least that many records. */
   read(topic: string, options?: Timeout & { count?: number; uncommitted?: boolean }): Promise<StoredRecord[]>;
   /** Waits until the group has committed every record that is readable now. */
   waitForGroup(group: string, options?: Timeout & { topics?: readonly string[] }): Promise<void>;
+  /** Waits until the group's members are fetching, and so receive every later record. Resolves to their number. */
+  waitForConsumers(group: string, options?: Timeout & { members?: number; topics?: readonly string[] }): Promise<number>;
   /** Makes every member rejoin, and resolves to their number once each has been told. */
   rebalance(group: string, options?: Timeout): Promise<number>;
   /** Removes all members at once, as if their sessions had expired, and resolves to their number. */
@@ -178,7 +196,7 @@ export class Cluster {
   /** Aborts all open transactions, and resolves to their transactional ids. */
   abortTransactions(): Promise<string[]>;
 
-  /** Makes the next matching requests fail. */
+  /** Makes the next matching requests fail or wait. */
   inject(kind: FaultKind, options?: FaultOptions): Promise<Fault>;
   /** Waits until the fault has hit `fired` requests, by default all of its `times`. */
   waitForFault(fault: Fault, options?: Timeout & { fired?: number }): Promise<Fault>;
@@ -221,13 +239,14 @@ export interface CheckOptions {
   value?: string;
   baseline?: boolean;
   idleTimeoutMs?: number;
+  outageMs?: number;
   settleMs?: number;
   log?: string;
 }
 
 /** The inputs to which the same thing happened after the same fault. */
 export interface Finding {
-  kind: "lost" | "repeated" | "reordered";
+  kind: "lost" | "repeated" | "reordered" | "aborted";
   inputs: number[];
   allowed: boolean;
   atMs: number;
@@ -248,6 +267,10 @@ export interface Report {
   unmatched: number;
   findings: Finding[];
   timeline: { atMs: number; fault: string | null; text: string }[];
+  /** The likely causes of a failure. */
+  causes: { cause: string; remedy: string }[];
+  /** The cases about which the verdict says nothing. */
+  untested: string[];
   programLog: string[];
   /** The whole report, for people. */
   text: string;

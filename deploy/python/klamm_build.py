@@ -19,6 +19,8 @@ ROOT = HERE.parents[1]
 # The values of an ELF header's e_machine.
 MACHINES = {62: "x86_64", 183: "aarch64"}
 PT_INTERP = 3
+# The first bytes of a Mach-O header: its magic number and its CPU type.
+MAC_MACHINES = {bytes.fromhex("cffaedfe0c000001"): "arm64", bytes.fromhex("cffaedfe07000001"): "x86_64"}
 # The ZIP format has no dates before 1980.
 ZIP_TIME_MIN = 315532800
 
@@ -30,6 +32,7 @@ Summary: Real Kafka-compatible clusters for tests, with faults on demand
 License: Apache-2.0
 Requires-Python: >=3.10
 Classifier: Framework :: Pytest
+Classifier: Operating System :: MacOS
 Classifier: Operating System :: POSIX :: Linux
 Classifier: Typing :: Typed
 """
@@ -42,9 +45,11 @@ def crate_version() -> str:
 
 def platform_tags(binary: bytes) -> list[str]:
     """A static binary runs on every Linux. Any other binary is tagged as a build for one machine."""
+    if machine := MAC_MACHINES.get(binary[:8]):
+        return [f"macosx_11_0_{machine}"]
     machine = MACHINES.get(int.from_bytes(binary[18:20], "little"))
     if not binary.startswith(b"\x7fELF\x02\x01") or machine is None:
-        raise SystemExit("klamm: the binary is not a Linux program for x86-64 or arm64")
+        raise SystemExit("klamm: the binary is not a Linux or macOS program for x86-64 or arm64")
     table, entry_size, entries = struct.unpack_from("<Q14xHH", binary, 32)
     segments = [struct.unpack_from("<I", binary, table + index * entry_size)[0] for index in range(entries)]
     systems = ["linux"] if PT_INTERP in segments else ["manylinux2014", "manylinux_2_17", "musllinux_1_1"]
@@ -90,6 +95,8 @@ def write_wheel(folder: Path, version: str, binary: bytes, code: dict[str, bytes
 
 
 def compile_binary() -> bytes:
+    if os.name != "posix":
+        raise SystemExit("klamm: the server runs only on Linux and macOS; on Windows, use WSL")
     with tempfile.TemporaryDirectory() as scratch:
         binary = Path(scratch, "klamm")
         # The script has printed the cause, which a traceback would bury.

@@ -77,8 +77,9 @@ def test_each_language_has_a_method_for_each_operation(python: Project, node: Pr
     operations = set(re.findall(r"`([a-z-]+)`", "".join(re.findall(r"^\|[^|]*", rows, re.M))))
     expected = operations | {"check", "format-events"}
 
-    names = python.run("python", "-c", "import klamm; print(*vars(klamm.Cluster))").split()
-    assert {name.replace("_", "-") for name in names if not name.startswith("_")} == expected
+    for kind in ("Cluster", "AsyncCluster"):
+        names = python.run("python", "-c", f"import klamm; print(*vars(klamm.{kind}))").split()
+        assert {name.replace("_", "-") for name in names if not name.startswith("_")} == expected
 
     defined = node.run("node", "-p", "Object.getOwnPropertyNames(require('klamm').Cluster.prototype).join(' ')").split()
     types = (ROOT / "deploy/node/index.d.ts").read_text().split("export class Cluster")[1].split("\n}")[0]
@@ -168,6 +169,15 @@ def test_only_a_static_binary_is_tagged_for_every_linux(project: Project) -> Non
 
     assert tags(183, segment=1) == "manylinux2014_aarch64.manylinux_2_17_aarch64.musllinux_1_1_aarch64.whl"
     assert tags(62, segment=3) == "linux_x86_64.whl"
+    (project.folder / "klamm").write_bytes(struct.pack("<II", 0xFEEDFACF, 0x0100000C))
+    assert project.run(*BUILD_WHEEL, "klamm", ".").endswith("-macosx_11_0_arm64.whl\n")
+
+
+def test_a_package_for_another_machine_installs_and_fails_only_when_it_is_used(project: Project) -> None:
+    other, tarball = "amd64" if os.uname().machine == "aarch64" else "arm64", project.folder.parent / "klamm.tar"
+    subprocess.run([ROOT / "deploy/node/pack", shutil.which("true"), other, VERSION, tarball], check=True)
+    project.npm_install(tarball)
+    assert "this package is for linux-" in project.run("node", "-e", "require('klamm').Cluster.start()", status=1)
 
 
 @pytest.fixture
@@ -210,6 +220,14 @@ def test_npm_builds_from_source(project: Project, clone: Path, source: str) -> N
     project.npm_install(source.format(clone=clone))
     assert project.run("node_modules/.bin/klamm", "built") == "built\n"
     assert project.run(project.run("node", "-p", "require('klamm').binaryPath()").strip(), "found") == "found\n"
+
+
+def test_npm_installs_the_sources_on_an_unsupported_system(project: Project, clone: Path) -> None:
+    (project.tools / "cargo").unlink()
+    (project.tools / "aix.js").write_text("Object.defineProperty(process, 'platform', { value: 'aix' });")
+    project.environment["NODE_OPTIONS"] = f"--require {project.tools}/aix.js"
+    project.npm_install(f"git+file://{clone}")
+    assert "only on Linux and macOS" in project.run("node", "-e", "require('klamm').Cluster.start()", status=1)
 
 
 def test_a_source_build_says_that_it_needs_rust(project: Project, clone: Path) -> None:

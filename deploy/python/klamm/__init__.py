@@ -7,8 +7,9 @@ For example:
         cluster.kill(klamm.leader("orders"))
 """
 
+from ._asyncio import AsyncCluster, async_cluster
 from ._binary import binary_path
-from ._check import CheckOptions, Finding, Report, TimelineEntry, check
+from ._check import Cause, CheckOptions, Finding, Report, TimelineEntry, check
 from ._cluster import Cluster
 from ._types import (
     Error,
@@ -30,6 +31,8 @@ from ._types import (
 )
 
 __all__ = [
+    "AsyncCluster",
+    "Cause",
     "CheckOptions",
     "Cluster",
     "Error",
@@ -47,6 +50,7 @@ __all__ = [
     "Target",
     "TimelineEntry",
     "Topic",
+    "async_cluster",
     "binary_path",
     "check",
     "controller",

@@ -4,7 +4,7 @@ import json
 import os
 import subprocess
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
 from ._binary import StrPath, spawn, stop
@@ -33,6 +33,7 @@ class CheckOptions(TypedDict, total=False):
     value: str
     baseline: bool
     idle_timeout: float
+    outage: float
     settle: float
     log: StrPath
 
@@ -41,7 +42,7 @@ class CheckOptions(TypedDict, total=False):
 class Finding:
     """The inputs to which the same thing happened after the same fault."""
 
-    kind: Literal["lost", "repeated", "reordered"]
+    kind: Literal["lost", "repeated", "reordered", "aborted"]
     inputs: list[int]
     allowed: bool
     at_ms: int
@@ -53,6 +54,14 @@ class TimelineEntry:
     at_ms: int
     fault: str | None
     text: str
+
+
+@dataclass(frozen=True)
+class Cause:
+    """A likely cause of a failed check."""
+
+    cause: str
+    remedy: str
 
 
 @dataclass(frozen=True, repr=False)
@@ -73,6 +82,8 @@ class Report:
     timeline: list[TimelineEntry]
     program_log: list[str]
     text: str
+    causes: list[Cause] = field(default_factory=list)
+    untested: list[str] = field(default_factory=list)
 
     @property
     def passed(self) -> bool:
@@ -113,6 +124,7 @@ def run_check(binary: StrPath | None, flags: list[str], command: Sequence[StrPat
     report = json.loads(stdout)
     report["findings"] = [parse(Finding, finding) for finding in report["findings"]]
     report["timeline"] = [parse(TimelineEntry, entry) for entry in report["timeline"]]
+    report["causes"] = [parse(Cause, cause) for cause in report.get("causes", [])]
     return parse(Report, report)
 
 
@@ -124,7 +136,9 @@ def _flags_of(name: str, value: Any) -> list[str]:
     if name == "only":
         require_list(name, value)
         value = ",".join(value)
-    elif name in ("idle_timeout", "settle"):
-        value = f"{round(value * 1000)}ms"
+    elif name in ("idle_timeout", "outage", "settle"):
+        value = value if isinstance(value, str) else f"{round(value * 1000)}ms"
+    elif isinstance(value, Mapping | list | tuple | bytes):
+        raise TypeError(f"{name} must be a string or a number, not {type(value).__name__}")
     flag = f"--{name.replace('_', '-')}"
     return [flag if value is True else f"{flag}={value}"]

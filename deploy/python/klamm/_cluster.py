@@ -1,13 +1,12 @@
 """A temporary cluster of `klamm dev`. Each method is one request to its control interface."""
 
 import atexit
-import base64
 import http.client
 import json
 import os
 import sys
 import tempfile
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import closing
 from datetime import datetime
 from pathlib import Path
@@ -17,6 +16,7 @@ from urllib.parse import urlsplit
 
 from ._binary import StrPath, spawn, stop
 from ._check import CheckOptions, Report, run_check
+from ._records import decode_record, encode_record
 from ._types import (
     Error,
     Event,
@@ -54,11 +54,14 @@ class Cluster:
     """A cluster on free ports, which is ready when the constructor returns.
 
     It ends with `shutdown`, a `with` block or this process, and leaves no files. `settings` apply to every node.
-    `timeout` is the default limit of each operation, in seconds.
+    `timeout` is the default limit of each operation, in seconds. With `port`, the nodes listen on that port and the
+    ports after it.
     """
 
     bootstrap: str
     """The value for `bootstrap.servers`."""
+    brokers: list[str]
+    """The same addresses as a list."""
     registry: str
     """The URL of the schema registry."""
     console: str
@@ -71,6 +74,7 @@ class Cluster:
         nodes: int = 3,
         *,
         settings: Settings | None = None,
+        port: int | None = None,
         tls: bool = False,
         sasl: bool = False,
         timeout: float = 30,
@@ -79,10 +83,12 @@ class Cluster:
         self._binary, self._timeout, self._owner = binary, timeout, os.getpid()
         flags = [f"--owner={self._owner}", f"--nodes={nodes}", *setting_flags(settings)]
         flags += [flag for flag, wanted in (("--tls", tls), ("--sasl", sasl)) if wanted]
+        flags += [f"--port={port}"] if port else []
         ready = self._launch(flags)
         self._control, self._token = urlsplit(ready["control"]), ready["token"]
         self.bootstrap, self.registry, self.console = ready["bootstrap"], ready["registry"], ready["console"]
         self.security, self.folder = parse(Security, ready["security"]), Path(ready["folder"])
+        self.brokers = self.bootstrap.split(",")
         running.append(self)
 
     def __enter__(self) -> "Cluster":
@@ -176,12 +182,20 @@ class Cluster:
         request = {"partitions": partitions, "replication_factor": replication_factor, "settings": as_strings(settings)}
         return parse(Topic, self._call("create-topic", None, topic=topic, **request))
 
+    def delete_topic(self, topic: str) -> None:
+        """Deletes a topic for good, so that its name is free."""
+        self._call("delete-topic", topic=topic)
+
+    def empty_topic(self, topic: str) -> None:
+        """Deletes all records of a topic. Offsets continue where they ended."""
+        self._call("empty-topic", topic=topic)
+
     def write(
-        self, topic: str, records: Iterable[str | bytes | NewRecord], *, timeout: float | None = None
+        self, topic: str, records: Iterable[str | bytes | NewRecord | Record], *, timeout: float | None = None
     ) -> list[Position]:
         """Writes records or plain values, and waits for their acknowledgements."""
         require_list("records", records)
-        response = self._call("write", timeout, topic=topic, records=[_encode_record(one) for one in records])
+        response = self._call("write", timeout, topic=topic, records=[encode_record(one) for one in records])
         return [parse(Position, record) for record in response["records"]]
 
     def read(
@@ -189,12 +203,20 @@ class Cluster:
     ) -> list[Record]:
         """The whole topic, by partition and offset. With `count`, first waits for at least that many records."""
         response = self._call("read", timeout, topic=topic, count=count, uncommitted=uncommitted)
-        return [_decode_record(record) for record in response["records"]]
+        return [decode_record(record) for record in response["records"]]
 
     def wait_for_group(self, group: str, *, topics: Sequence[str] | None = None, timeout: float | None = None) -> None:
         """Waits until the group has committed every record that is readable now."""
         require_list("topics", topics)
-        self._call("wait-for-group", timeout, group=group, topics=topics)
+        self._call("wait-for-group", timeout, group=group, topics=list(topics or ()))
+
+    def wait_for_consumers(
+        self, group: str, *, members: int = 1, topics: Sequence[str] | None = None, timeout: float | None = None
+    ) -> int:
+        """Waits until the group's members are fetching, and so receive every later record. Returns their number."""
+        require_list("topics", topics)
+        response = self._call("wait-for-consumers", timeout, group=group, members=members, topics=list(topics or ()))
+        return int(response["members"])
 
     def rebalance(self, group: str, *, timeout: float | None = None) -> int:
         """Makes every member rejoin, and returns their number once each has been told."""
@@ -215,14 +237,17 @@ class Cluster:
         times: int = 1,
         api: str | None = None,
         error: str | None = None,
+        delay: float | None = None,
         topic: str | None = None,
+        partition: int | None = None,
         group: str | None = None,
         transactional_id: str | None = None,
         client_id: str | None = None,
     ) -> Fault:
-        """Makes the next `times` matching requests fail."""
+        """Makes the next `times` matching requests fail, or wait for `delay` seconds."""
         match = {"topic": topic, "group": group, "transactional_id": transactional_id, "client_id": client_id}
-        return parse(Fault, self._call("inject", None, kind=kind, times=times, api=api, error=error, **match))
+        effect = {"kind": kind, "error": error, "delay_ms": None if delay is None else round(delay * 1000)}
+        return parse(Fault, self._call("inject", None, times=times, api=api, partition=partition, **effect, **match))
 
     def wait_for_fault(self, fault: Fault, *, fired: int | None = None, timeout: float | None = None) -> Fault:
         """Waits until the fault has hit `fired` requests, by default all of its `times`."""
@@ -298,30 +323,3 @@ def _shut_down_all() -> None:
 def _format(event: Event) -> str:
     time = datetime.fromtimestamp(event.at_ms / 1000).time().isoformat("milliseconds")
     return f"{time} {event.kind:6} {event.text}"
-
-
-def _encode(data: str | bytes | None) -> str | None:
-    return None if data is None else base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
-
-
-def _decode(text: str | None) -> bytes | None:
-    return None if text is None else base64.b64decode(text)
-
-
-def _encode_record(record: str | bytes | NewRecord) -> dict[str, object]:
-    if not isinstance(record, NewRecord):
-        record = NewRecord(value=record)
-    headers = [{"name": name, "value": _encode(value)} for name, value in record.headers]
-    return {
-        "key": _encode(record.key),
-        "value": _encode(record.value),
-        "headers": headers,
-        "partition": record.partition,
-    }
-
-
-def _decode_record(record: Mapping[str, Any]) -> Record:
-    headers = [(header["name"], _decode(header["value"])) for header in record["headers"]]
-    return parse(
-        Record, {**record, "key": _decode(record["key"]), "value": _decode(record["value"]), "headers": headers}
-    )

@@ -1,11 +1,18 @@
 """The values that a cluster takes and returns."""
 
-from collections.abc import Mapping, Sequence
+import json
+import os
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
+from enum import Enum
 from typing import Any, Literal, TypeVar
 
-Settings = Mapping[str, str | int | float | bool]
-FaultKind = Literal["lose-ack", "fail-commit", "fence-transaction", "time-out-transaction", "fail-request"]
+Setting = str | int | float | bool | os.PathLike[str]
+Settings = Mapping[str, Setting | Sequence[Setting]]
+Data = str | bytes | None
+FaultKind = Literal[
+    "lose-ack", "lose-write", "delay", "fail-commit", "fence-transaction", "time-out-transaction", "fail-request"
+]
 T = TypeVar("T")
 
 
@@ -68,7 +75,7 @@ class NewRecord:
 
     key: str | bytes | None = None
     value: str | bytes | None = None
-    headers: Sequence[tuple[str, str | bytes | None]] = ()
+    headers: Mapping[str, Data] | Sequence[tuple[str, Data]] = ()
     partition: int | None = None
 
 
@@ -143,9 +150,26 @@ def parse(kind: type[T], response: Mapping[str, Any]) -> T:
 
 
 def as_strings(settings: Settings | None) -> dict[str, str]:
-    return {
-        key: str(value).lower() if isinstance(value, bool) else str(value) for key, value in (settings or {}).items()
-    }
+    """A list is sent as JSON, because only the cluster knows the separator of each setting."""
+    if not isinstance(settings or {}, Mapping):
+        raise TypeError("settings must be a dictionary")
+    strings = {}
+    for key, value in (settings or {}).items():
+        if isinstance(value, list | tuple | set | frozenset):
+            strings[key] = json.dumps([_as_string(key, item) for item in value])
+        else:
+            strings[key] = _as_string(key, value)
+    return strings
+
+
+def _as_string(key: str, value: object) -> str:
+    if isinstance(value, Enum):
+        value = value.value
+    if value is None or (isinstance(value, Iterable) and not isinstance(value, str)):
+        raise TypeError(f"{key} must be a string, a number, a boolean or a list of these, not {type(value).__name__}")
+    if isinstance(value, float) and value.is_integer():
+        return str(int(value))
+    return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def setting_flags(settings: Settings | None) -> list[str]:
@@ -153,6 +177,6 @@ def setting_flags(settings: Settings | None) -> list[str]:
 
 
 def require_list(name: str, value: object) -> None:
-    """A string is iterable too, so it would silently count as a list of characters."""
-    if isinstance(value, str | bytes):
-        raise TypeError(f"{name} must be a list, not a string")
+    """Strings and dictionaries are iterable too, so they would silently count as lists of characters or keys."""
+    if isinstance(value, str | bytes | bytearray | Mapping):
+        raise TypeError(f"{name} must be a list, not {type(value).__name__}")

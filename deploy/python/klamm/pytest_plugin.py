@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from ._asyncio import AsyncCluster
 from ._cluster import Cluster, running
 
 STARTED_MS = pytest.StashKey[int]()
@@ -27,6 +28,12 @@ def klamm_cluster(request: pytest.FixtureRequest, klamm_options: dict[str, Any])
         options |= marker.kwargs
     with Cluster(**options) as cluster:
         yield cluster
+
+
+@pytest.fixture
+def klamm_async_cluster(klamm_cluster: Cluster) -> AsyncCluster:
+    """`klamm_cluster` with awaitable methods, for any plugin that runs asyncio tests."""
+    return AsyncCluster(klamm_cluster)
 
 
 @pytest.fixture(scope="session")

@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { Kafka, logLevel } from "kafkajs";
 import * as klamm from "klamm";
 
-const client = (cluster, options) => new Kafka({ brokers: cluster.bootstrap.split(","), logLevel: logLevel.NOTHING, ...options });
+const client = (cluster, options) => new Kafka({ brokers: cluster.brokers, logLevel: logLevel.NOTHING, ...options });
 
 test("records keep their bytes", async (t) => {
   const cluster = await klamm.clusterForTest(t, { nodes: 1, settings: { "num.partitions": 2 } });
@@ -18,6 +18,22 @@ test("records keep their bytes", async (t) => {
   assert.deepEqual(record, { ...first, partition: 0, offset: 0 });
   assert.ok(timestampMs > 0);
   assert.deepEqual(empty.map(({ value }) => value.length), [0, 0]);
+});
+
+test("natural arguments work or are refused", async (t) => {
+  const cluster = await klamm.clusterForTest(t, { nodes: 1, settings: { KAFKA_LOG_RETENTION_HOURS: 1 } });
+  await cluster.createTopic("natural", { settings: { "cleanup.policy": ["compact", "delete"] } });
+  await cluster.write("natural", [{ key: new Uint16Array([0x4141]), headers: { id: ["7", "8"] } }]);
+  const [{ key, headers }] = await cluster.read("natural");
+  assert.deepEqual([String(key), ...headers.map(({ name, value }) => `${name}=${value}`)], ["AA", "id=7", "id=8"]);
+  for (const record of [7, ["key", "value"], { value: ["a"] }, { value: { id: 7 } }, { headers: [{ id: "7" }] }]) {
+    await assert.rejects(cluster.write("natural", [record]), TypeError);
+  }
+  await assert.rejects(cluster.createTopic("other", 3), TypeError);
+  await cluster.emptyTopic("natural");
+  assert.deepEqual(await cluster.read("natural"), []);
+  await cluster.deleteTopic("natural");
+  await assert.rejects(cluster.read("natural"), { code: "not-found" });
 });
 
 test("errors name their cause", async () => {
@@ -69,6 +85,7 @@ test("KafkaJS logs in, repeats a write whose acknowledgement is lost, and rebala
 
     await consumer.subscribe({ topic: "orders", fromBeginning: true });
     await consumer.run({ eachMessage: async () => {} });
+    assert.equal(await cluster.waitForConsumers("billing"), 1);
     await cluster.waitForGroup("billing", { topics: ["orders"] });
     assert.equal(await cluster.rebalance("billing"), 1);
   } finally {
@@ -76,7 +93,7 @@ test("KafkaJS logs in, repeats a write whose acknowledgement is lost, and rebala
   }
   assert.equal(await cluster.evict("billing"), 0);
   assert.deepEqual(await cluster.abortTransactions(), []);
-  const unused = await cluster.inject("fail-commit");
+  const unused = await cluster.inject("delay", { api: "OffsetCommit", delayMs: 100 });
   assert.deepEqual((await cluster.faults()).at(-1), unused);
   assert.deepEqual(await cluster.clearFaults(unused), [unused]);
 });

@@ -5,7 +5,7 @@ import { test } from "node:test";
 test("types", async (t) => {
   const cluster = await clusterForTest(t, { nodes: 1, settings: { "num.partitions": 2 } });
   await cluster.start(await cluster.kill(leader("orders")));
-  await cluster.write("orders", ["first", { key: Buffer.from("a"), value: null }]);
+  await cluster.write("orders", ["first", { key: Buffer.from("a"), value: null }, { headers: { id: "7" } }]);
   const value: Buffer | null = (await cluster.read("orders", { count: 1, timeoutMs: 10 }))[0].value;
   await cluster.waitForFault(await cluster.inject("lose-ack", { times: 2 }));
   const bootstrap: string = await withCluster({}, (other) => other.bootstrap);

@@ -1,6 +1,8 @@
 """Calls every method of the Python package. mypy checks this file against the installed package too."""
 
+import asyncio
 import json
+import socket
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -9,6 +11,7 @@ from urllib.request import ProxyHandler, build_opener
 import klamm
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer
+from confluent_kafka.admin import AdminClient, ConfigResource  # type: ignore[attr-defined]
 
 
 @pytest.fixture(scope="session")
@@ -28,6 +31,84 @@ def test_records_keep_their_bytes(klamm_session_cluster: klamm.Cluster) -> None:
         (b"\xff\0", None, [("a", "ä".encode()), ("a", None)]),
         (None, b"", []),
     ]
+
+
+def test_natural_arguments_work_or_are_refused(klamm_session_cluster: klamm.Cluster) -> None:
+    cluster = klamm_session_cluster
+    cluster.create_topic("natural", settings={"cleanup.policy": ["compact", "delete"], "retention.ms": 6e5})
+    cluster.write("natural", [klamm.NewRecord(key="a", headers={"id": "7"})])
+    assert cluster.read("natural")[0].headers == [("id", b"7")]
+    ambiguous: Any = ("id", "42")
+    for records in ({"key": "value"}, [{"id": 7}], [7], [klamm.NewRecord(headers=ambiguous)]):
+        with pytest.raises(TypeError):
+            cluster.write("natural", records)  # type: ignore[arg-type]
+
+
+def test_a_cluster_takes_a_port_a_list_and_the_settings_of_kafka() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as holder, pytest.raises(klamm.Error, match="is in use"):
+        port = holder.getsockname()[1]
+        klamm.Cluster(1, port=port)
+    settings: dict[str, Any] = {"initial_users": ["a=password-1", "b=password-2"], "log.retention.hours": 2}
+    with klamm.Cluster(1, port=port, sasl=True, settings=settings) as cluster:
+        assert cluster.brokers == [f"127.0.0.1:{port}"]
+        cluster.create_topic("orders")
+        login = {"sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "b", "sasl.password": "password-2"}
+        admin = AdminClient({"bootstrap.servers": cluster.bootstrap, "security.protocol": "SASL_PLAINTEXT", **login})
+        [described] = admin.describe_configs([ConfigResource("topic", "orders")]).values()
+        assert described.result()["retention.ms"].value == "7200000"
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+def test_a_topic_is_emptied_and_deleted(klamm_session_cluster: klamm.Cluster, policy: str) -> None:
+    cluster, records = klamm_session_cluster, [klamm.NewRecord(key="a", partition=0)]
+    for _ in range(3):
+        cluster.create_topic(policy, settings={"cleanup.policy": policy})
+        assert cluster.write(policy, records) == [klamm.Position(0, 0)]
+        cluster.empty_topic(policy)
+        assert cluster.read(policy) == []
+        assert cluster.write(policy, records) == [klamm.Position(0, 1)]
+        cluster.delete_topic(policy)
+    with pytest.raises(klamm.Error) as failure:
+        cluster.delete_topic(policy)
+    assert failure.value.code == "not-found"
+
+
+def test_a_delayed_request_waits_until_its_fault_is_removed(klamm_session_cluster: klamm.Cluster) -> None:
+    cluster = klamm_session_cluster
+    cluster.create_topic("slow")
+    fault = cluster.inject("delay", delay=3600, topic="slow")
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    producer.produce("slow", "late")
+    cluster.wait_for_fault(fault)
+    assert (cluster.read("slow"), producer.flush(0)) == ([], 1)
+    cluster.clear_faults()
+    assert (producer.flush(30), len(cluster.read("slow"))) == (0, 1)
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_consumers_in_the_event_loop_miss_no_record_after_the_wait(protocol: str) -> None:
+    async def receive(bootstrap: str, group: str) -> object:
+        consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": group, "group.protocol": protocol})
+        consumer.subscribe(["orders"])
+        while (record := consumer.poll(0)) is None:
+            await asyncio.sleep(0.01)
+        consumer.close()
+        return record.value()
+
+    async def main() -> None:
+        async with klamm.async_cluster(1) as cluster:
+            await cluster.create_topic("orders", partitions=1)
+            await cluster.inject("delay", api="ListOffsets", delay=1.5, times=100)
+            tasks = []
+            # Both groups have the same client id.
+            for group in ("billing", "shipping"):
+                tasks.append(asyncio.create_task(receive(cluster.bootstrap, group)))
+                assert await cluster.wait_for_consumers(group) == 1
+            await cluster.write("orders", ["first"])
+            assert await asyncio.wait_for(asyncio.gather(*tasks), 30) == [b"first", b"first"]
+        assert not cluster.folder.exists()
+
+    asyncio.run(main())
 
 
 def test_the_registry_responds(klamm_session_cluster: klamm.Cluster) -> None:
@@ -140,6 +221,7 @@ def test_check_finds_repeats() -> None:
     )
     assert (bool(report), report.verdict, report.lost) == (False, "failed", 0), report.text
     assert [(finding.kind, finding.fault) for finding in report.findings] == [("repeated", "kill-before-commit")]
+    assert "transaction" in report.causes[0].remedy and "lose-ack" in report.untested[0]
 
 
 def test_check_uses_a_running_cluster(klamm_cluster: klamm.Cluster) -> None:
