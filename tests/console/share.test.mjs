@@ -113,7 +113,9 @@ test("a share group shows a hot key and an absent member", async (context) => {
   await visit(page, cluster.address, "groups/workers");
   await page.getByText("1 member disconnected or missed a heartbeat").waitFor();
   await page.getByText("The queue is slowed in jobs-0: the key at offset 0").waitFor();
-  await page.getByRole("cell", { name: /^10\d records from offset 0$/ }).waitFor();
+  await page.getByRole("row", { name: / hot 10\d$/ }).waitFor();
   await checkAccessOf(page);
+  await page.getByRole("link", { name: "hot", exact: true }).click();
+  await page.getByRole("table", { name: "Messages" }).getByText("xxxx").first().waitFor();
   assert.deepEqual(problems, []);
 });

@@ -1,7 +1,7 @@
 // A streams group in the console, and the same facts in `klamm group`.
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
+import { spawn, spawnSync } from "node:child_process";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { checkAccessOf, launch, problems, visit, visitor } from "./browser.mjs";
@@ -27,6 +27,8 @@ test("a streams group shows why it is not ready, and then its tasks", async (con
   await page.getByText(/The application is not running: .*lines/).waitFor();
   await row("1 app-words-repartition none app-counts-changelog").waitFor();
   assert.match(klamm("group describe app"), /state NotReady.*not running: [^\n]*lines/s);
+  const doctor = spawnSync(process.env.KLAMM, ["-b", cluster.bootstrap, "doctor"], { encoding: "utf8" });
+  assert.match(doctor.stdout, /BAD +streams group app: not ready: .*lines/);
 
   klamm("topic create lines --partitions 2");
   await row(/^client-b process-b .* 0: \d 1: \d 0: \d 1: \d$/).waitFor();

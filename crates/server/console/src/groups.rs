@@ -243,7 +243,7 @@ async fn describe(client: &Client, group: &str) -> Result<Json<Value>, Refusal> 
     let described = described.map_err(|error| Refusal::from(error).hidden())?;
     let progress = async {
         if described.group_type.is_share() {
-            return share_groups::progress(&admin, &described).await;
+            return share_groups::progress(client, &described).await;
         }
         let committed = committed?;
         let assigned = described.members.iter().flat_map(|member| &member.assignment);

@@ -1,12 +1,12 @@
 //! The progress of share groups, which the group routes show in place of committed offsets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
 use klamm_client::admin::{
     Admin, AdminError, ConfigEntry, ConfigResource, GroupDescription, ShareGroupOffset, ShareGroupStatus,
 };
-use klamm_client::{ErrorCode, TopicPartition};
+use klamm_client::{Client, ConsumerConfig, ErrorCode, IsolationLevel, TopicPartition};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -15,6 +15,9 @@ use crate::input::Long;
 use crate::offsets::{self, BROKER_PATIENCE, Logs, Offsets};
 
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// Each key costs the fetch of a batch at every refresh of the page.
+const HOT_KEYS_MAX: usize = 10;
+const KEY_CHARACTERS_MAX: usize = 80;
 
 /// The total lag of each group, in one topic or in all. Groups without share-partitions there are missing.
 pub async fn lags(admin: &Admin, groups: &[&str], topic: Option<&str>) -> BTreeMap<String, Lag> {
@@ -44,7 +47,8 @@ pub async fn lags(admin: &Admin, groups: &[&str], topic: Option<&str>) -> BTreeM
 
 /// The partitions and the dead-letter topic. The topic's name is empty if there is none, and null if the user may not
 /// see the group's settings.
-pub async fn progress(admin: &Admin, group: &GroupDescription) -> Result<Value, AdminError> {
+pub async fn progress(client: &Client, group: &GroupDescription) -> Result<Value, AdminError> {
+    let admin = &client.admin();
     let id = &group.group_id;
     let settings = timeout(BROKER_PATIENCE, admin.describe_group_configs(id));
     let (status, settings) = tokio::join!(admin.share_group_status(id), settings);
@@ -52,11 +56,50 @@ pub async fn progress(admin: &Admin, group: &GroupDescription) -> Result<Value, 
     let topic = settings.into_iter().find(|entry| entry.name == DEAD_LETTER_TOPIC);
     let logs = Logs::of(admin, status.offsets.keys().map(|key| &*key.topic).collect()).await?;
     Ok(json!({
-        "partitions": rows(group, &status, &logs.ends),
+        "partitions": rows(group, &status, &logs.ends, &hot_keys(client, &status).await),
         "deadLetterTopic": topic.map(|entry| entry.value.unwrap_or_default()),
         "deadLetterFault": status.dead_letter_fault,
         "absentMembers": status.absent_members,
     }))
+}
+
+/// The hottest keys, if the user may read their topics. Brokers report only an offset of each key.
+async fn hot_keys(client: &Client, status: &ShareGroupStatus) -> BTreeMap<TopicPartition, String> {
+    let hot = status
+        .offsets
+        .iter()
+        .filter_map(|(partition, offset)| Some((offset.hot_key_records?, partition, offset.hot_key_offset?)));
+    let hot: BTreeSet<_> = hot.collect();
+    let config = ConsumerConfig {
+        fetch_bytes_max: 1,
+        isolation: IsolationLevel::ReadUncommitted,
+        ..ConsumerConfig::default()
+    };
+    let mut keys = BTreeMap::new();
+    let reading = async {
+        for (_, partition, offset) in hot.into_iter().rev().take(HOT_KEYS_MAX) {
+            if let Ok(mut fetched) = client.fetch(&[(partition.clone(), offset)].into(), &config).await
+                && let Some(Ok(fetched)) = fetched.remove(partition)
+                && let Some(record) = fetched.records.first().filter(|record| record.offset == offset)
+            {
+                keys.extend(record.key.as_deref().map(|key| (partition.clone(), abbreviated(key))));
+            }
+        }
+    };
+    // The page links to the records of the missing keys.
+    let _ = timeout(BROKER_PATIENCE, reading).await;
+    keys
+}
+
+fn abbreviated(key: &[u8]) -> String {
+    let text = match str::from_utf8(key) {
+        Ok(text) if !text.contains(char::is_control) => text.to_owned(),
+        _ => key.escape_ascii().to_string(),
+    };
+    match text.char_indices().nth(KEY_CHARACTERS_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
+    }
 }
 
 /// Why a topic cannot take dead letters. Brokers accept any name, as Kafka's do. Settings that the user may not read are
@@ -85,7 +128,12 @@ pub async fn dead_letter_fault(admin: &Admin, topic: &str) -> Option<String> {
 }
 
 /// Rows with the fields of a consumer group's rows, where `committed` is the start offset, and the queue's own fields.
-fn rows(group: &GroupDescription, status: &ShareGroupStatus, ends: &Offsets) -> Vec<Value> {
+fn rows(
+    group: &GroupDescription,
+    status: &ShareGroupStatus,
+    ends: &Offsets,
+    hot_keys: &BTreeMap<TopicPartition, String>,
+) -> Vec<Value> {
     let row = |(partition, offset): (&TopicPartition, &ShareGroupOffset)| {
         let consumers = group
             .members
@@ -104,6 +152,7 @@ fn rows(group: &GroupDescription, status: &ShareGroupStatus, ends: &Offsets) -> 
             "redeliveries": offset.redeliveries.map(Long),
             "waiting": offset.waiting.map(Long),
             "blocked": offset.blocked.map(Long),
+            "hotKey": hot_keys.get(partition),
             "hotKeyOffset": offset.hot_key_offset.map(|oldest| Long(oldest.0)),
             "hotKeyRecords": offset.hot_key_records.map(Long),
             "slowdown": offset.slowdown(),

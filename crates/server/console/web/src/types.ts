@@ -110,6 +110,7 @@ export interface GroupPartition extends Place {
   /** Null unless the group has a backoff or key order. */
   waiting?: string | null;
   blocked?: string | null;
+  hotKey?: string | null;
   hotKeyOffset?: string | null;
   hotKeyRecords?: string | null;
   /** Why waiting records hold up the others. */

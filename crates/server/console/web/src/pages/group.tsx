@@ -19,7 +19,7 @@ import { command } from "../text";
 import type { Group, GroupHappened, GroupPartition, History, Member } from "../types";
 import { Lag, State } from "./groups";
 import { DeleteOffsets, ResetOffsets, isShare, resetSetting } from "./offsets";
-import { QueueNotes, waitColumns, waitFacts } from "./queue";
+import { QueueNotes, WAIT_COLUMNS, hasWaits, waitFacts } from "./queue";
 import { Settings } from "./settings";
 import { Statuses, Threads, Topology } from "./streams";
 import { UndoReset } from "./undo-reset";
@@ -127,12 +127,18 @@ function Details({ group }: { group: Group }): JSX.Element {
       {sorted.length > 0 ? (
         <Table
           label="Partitions and their lag"
-          columns={isShare(group) ? [...SHARE_COLUMNS, ...waitColumns(group)] : partitionColumns(members)}
+          columns={isShare(group) ? SHARE_COLUMNS : partitionColumns(members)}
           rows={sorted}
-          keyOf={({ topic, partition }) => `${topic}/${partition}`}
+          keyOf={placeOf}
         />
       ) : (
         <Empty title="The group has no assigned partitions or committed offsets" />
+      )}
+      {hasWaits(group) && (
+        <>
+          <h2>Backoff and key order</h2>
+          <Table label="Waiting and blocked records" columns={[...PLACE_COLUMNS, ...WAIT_COLUMNS]} rows={sorted} keyOf={placeOf} />
+        </>
       )}
       {group.streams && <Topology of={group.streams.subtopologies} />}
       <h2>Members</h2>
@@ -151,6 +157,8 @@ function Members({ group }: { group: Group }): JSX.Element {
   if (group.streams) return <Threads of={group.streams.threads} />;
   return <Table label="Members" columns={MEMBER_COLUMNS} rows={group.members} keyOf={({ id }) => id} />;
 }
+
+const placeOf = ({ topic, partition }: GroupPartition): string => `${topic}/${partition}`;
 
 const PLACE_COLUMNS: Column<GroupPartition>[] = [
   {

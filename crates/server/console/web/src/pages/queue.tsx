@@ -1,6 +1,7 @@
 // The parts of a share group's page that show backoff, key order and absent members.
 
 import type { JSX } from "preact";
+import { path } from "../api";
 import { count, plural, sum } from "../numbers";
 import type { Column } from "../parts/table";
 import type { Group, GroupPartition } from "../types";
@@ -8,7 +9,7 @@ import type { Group, GroupPartition } from "../types";
 const SLOWDOWNS_MAX = 5;
 
 /** Only groups with backoff or key order report waiting records. */
-const hasWaits = ({ partitions }: Group): boolean => partitions.some(({ waiting }) => typeof waiting === "string");
+export const hasWaits = ({ partitions }: Group): boolean => partitions.some(({ waiting }) => typeof waiting === "string");
 
 export function waitFacts(group: Group): [string, string][] {
   if (!hasWaits(group)) return [];
@@ -18,19 +19,24 @@ export function waitFacts(group: Group): [string, string][] {
   ];
 }
 
-const WAIT_COLUMNS: Column<GroupPartition>[] = [
+export const WAIT_COLUMNS: Column<GroupPartition>[] = [
   { id: "waiting", name: "Waiting", isNumber: true, isExtra: true, cell: ({ waiting }) => (waiting ? count(waiting) : "–") },
   { id: "blocked", name: "Blocked", isNumber: true, isExtra: true, cell: ({ blocked }) => (blocked ? count(blocked) : "–") },
   {
     id: "hotKey",
     name: "Hottest key",
-    isExtra: true,
-    width: "14em",
-    cell: ({ hotKeyRecords, hotKeyOffset }) => (hotKeyRecords ? `${plural(hotKeyRecords, "record")} from offset ${hotKeyOffset}` : "–"),
+    width: "30%",
+    cell: ({ topic, partition, hotKey, hotKeyOffset }) =>
+      hotKeyOffset ? (
+        <a class="name" href={path`#/topics/${topic}/messages?partition=${partition}&from=offset:${hotKeyOffset}`}>
+          {hotKey || `the key at offset ${hotKeyOffset}`}
+        </a>
+      ) : (
+        "–"
+      ),
   },
+  { id: "hotKeyRecords", name: "Records with that key", isNumber: true, cell: ({ hotKeyRecords }) => (hotKeyRecords ? count(hotKeyRecords) : "–") },
 ];
-
-export const waitColumns = (group: Group): Column<GroupPartition>[] => (hasWaits(group) ? WAIT_COLUMNS : []);
 
 export function QueueNotes({ group }: { group: Group }): JSX.Element {
   const slowed = group.partitions.filter(({ slowdown, stall }) => slowdown && !stall).slice(0, SLOWDOWNS_MAX);

@@ -154,7 +154,7 @@ interface Point {
 }
 
 const POINT_COLUMNS: Column<Point>[] = [
-  { id: "number", name: "Point", width: "8em", cell: ({ number }) => number },
+  { id: "number", name: "Point", isNumber: true, width: "8em", cell: ({ number }) => number },
   // A rounded or local time would choose another point in `--as-of`.
   { id: "at", name: "Time", cell: ({ at }) => new Date(at).toISOString().replace("T", " ") },
   { id: "command", name: "Restore a topic", isExtra: true, width: "55%", cell: ({ number }) => <code>klamm backup restore TOPIC --as NAME --point {number}</code> },

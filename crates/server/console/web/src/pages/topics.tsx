@@ -172,14 +172,14 @@ function columns(sizes: ReadonlyMap<string, TopicSize>): Column<TopicRow>[] {
       sort: true,
       width: "36%",
       cell: (row) => (
-        <>
+        <span class="with-badges">
           <a class="name" href={path`#/topics/${row.name}/messages`}>
             {row.name}
           </a>
           {sizes.get(row.name)?.mirror && <Badge tone="plain">read-only mirror</Badge>}
           <Tiered size={sizes.get(row.name)?.tieredBytes} />
           <Health of={row} />
-        </>
+        </span>
       ),
     },
     { id: "partitions", name: "Partitions", sort: true, isNumber: true, isExtra: true, cell: (row) => row.partitions },

@@ -7,7 +7,7 @@ import { plural } from "../numbers";
 import { Badge } from "./small";
 
 interface Problem {
-  area: "topic" | "queue" | "mirror" | "disk" | "backup";
+  area: "topic" | "queue" | "mirror" | "disk" | "backup" | "streams group";
   /** Null if the problem concerns the whole area. */
   name: string | null;
   severity: "critical" | "warning" | "unchecked";
@@ -18,7 +18,7 @@ interface Problem {
 const REFRESH_MS = 15_000;
 const BRIEF_MAX = 3;
 const TONES = { critical: "bad", warning: "warning", unchecked: "plain" } as const;
-const PAGES = { topic: "topics", queue: "groups", mirror: "mirrors", disk: "storage", backup: "storage" };
+const PAGES = { topic: "topics", queue: "groups", "streams group": "groups", mirror: "mirrors", disk: "storage", backup: "storage" };
 
 /** A brief list has only the worst problems, and omits the checks that could not run. */
 export function Problems({ isBrief }: { isBrief?: boolean }): JSX.Element | null {

@@ -83,7 +83,7 @@ export function Table<Row>(props: Props<Row>): JSX.Element {
           ))}
         </tr>
       </thead>
-      <tbody ref={body}>
+      <tbody ref={body} onMouseOver={revealAbbreviated}>
         <Space rows={start} columns={columns.length} />
         {shown.map((row, index) => (
           <tr key={keyOf(row)} aria-rowindex={start + index + 2} class={rowClass?.(row)}>
@@ -98,6 +98,11 @@ export function Table<Row>(props: Props<Row>): JSX.Element {
       </tbody>
     </table>
   );
+}
+
+/** Gives text that ends in an ellipsis a tooltip. */
+function revealAbbreviated({ target }: MouseEvent): void {
+  if (target instanceof HTMLElement && target.scrollWidth > target.clientWidth) target.title = target.innerText;
 }
 
 const classOf = <Row,>({ isNumber, isExtra }: Column<Row>): string =>
