@@ -122,7 +122,7 @@ run_acceptance() { BINARIES=$tested scripts/acceptance "$ACCEPTANCE"; }
 step sdk 12 needs=build,binaries reads=tests/clients,crates/client
 run_sdk() {
   # If a member is killed along with its coordinator, its session timeout must pass: 45 s by default.
-  tests/clients/with-cluster "$tested/klamm" --set group_consumer_session_timeout_ms=8000 -- tests/clients/test_sdk ${quick:+--quick}
+  tests/clients/with-cluster "$tested/klamm" --set group_consumer_session_timeout_ms=8000 -- tests/clients/test_sdk
 }
 
 step faults 35 needs=binaries wants=namespaces,fuse reads=scripts/gate

@@ -54,6 +54,15 @@ fn no_file_is_a_symbolic_link() {
     assert!(links.is_empty(), "{links:#?}");
 }
 
+/// macOS would check out such files as one.
+#[test]
+fn no_two_paths_differ_only_in_case() {
+    let mut seen = std::collections::BTreeSet::new();
+    for path in tracked("") {
+        assert!(seen.insert(path.as_os_str().to_ascii_lowercase()), "{}", path.display());
+    }
+}
+
 pub fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
