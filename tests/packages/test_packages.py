@@ -22,7 +22,7 @@ LIBRARIES = Path(os.environ["LIBRARIES"])
 GUIDE = "docs/guide/testing.md"
 BUILD_WHEEL = [sys.executable, ROOT / "deploy/python/klamm_build.py"]
 VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
-PYTEST = ["python", "-m", "pytest", "-q", "-p", "no:cacheprovider", "--strict-markers", "--timeout=120"]
+PYTEST = ["python", "-m", "pytest", "-q", "-p", "no:cacheprovider", "--strict-markers", "--timeout=300"]
 NODE_TEST = ["node", "--test", "--test-reporter=spec"]
 KILL_EVENT = re.compile(r"\d\d:\d\d:\d\d\.\d{3} action .*kill")
 

@@ -17,6 +17,7 @@ use crate::command_config::CommandConfig;
 use crate::dev::{Positions, positions};
 use crate::failure::Failure;
 
+const OFFSETS_TIMEOUT: Duration = Duration::from_millis(500);
 pub const TRANSACTIONAL_ID: &str = "klamm-check-inputs";
 const POLL: Duration = Duration::from_millis(10);
 const READ_MAX: Duration = Duration::from_secs(60);
@@ -193,7 +194,9 @@ impl<'a> Topics<'a> {
 
     async fn group_offsets(&self, group: &str) -> Option<Positions> {
         let group = self.client.admin().describe_group(group).await.ok()?;
-        positions(&self.client, &group).await.ok()
+        // The lookup waits while a transaction has pending offsets, and during an outage that transaction cannot end.
+        let lookup = tokio::time::timeout(OFFSETS_TIMEOUT, positions(&self.client, &group));
+        lookup.await.map_or_else(|_| Some(Positions::default()), Result::ok)
     }
 }
 

@@ -24,6 +24,14 @@ fn act(folder: &Path, action: &str, node: &str) -> Done {
     klamm(&["dev", "--in", folder.to_str().unwrap(), action, node])
 }
 
+/// Only Linux names the process that holds a port.
+fn in_use(address: &str, process: impl std::fmt::Display) -> String {
+    match klamm_os::IS_PORTABLE {
+        true => format!("port {} is in use", port(address)),
+        false => format!("port {} is in use by process {process} (", port(address)),
+    }
+}
+
 /// The second cluster must neither report `ready` because of the first one's nodes nor leave nodes of its own running.
 #[test]
 fn ports_that_another_cluster_has_are_named_with_their_process() {
@@ -36,7 +44,7 @@ fn ports_that_another_cluster_has_are_named_with_their_process() {
     let holder = std::fs::read_to_string(first.join("node-1/klamm.pid")).unwrap();
     let refused = klamm(&["dev", "--in", second.to_str().unwrap(), "--port", port(&taken)]);
     assert_eq!((refused.code, refused.stdout.as_str()), (1, ""), "{refused:?}");
-    let expected = format!("port {} is in use by process {} (", port(&taken), holder.trim());
+    let expected = in_use(&taken, holder.trim());
     assert!(refused.stderr.contains(&expected), "{refused:?}");
     assert!(!second.join("node-1").exists());
 }
@@ -64,11 +72,7 @@ fn a_server_names_who_has_its_port() {
         let others = free.iter().enumerate().filter(|(other, _)| *other != at);
         arguments.extend(others.flat_map(|(_, setting)| ["--set", setting]));
         let refused = klamm(&arguments);
-        let expected = format!(
-            "port {} is in use by process {} (",
-            port(&taken[at]),
-            std::process::id()
-        );
+        let expected = in_use(&taken[at], std::process::id());
         assert!(
             refused.code == 1 && refused.stderr.contains(&expected) && refused.stderr.contains(name),
             "{refused:?}"
@@ -106,7 +110,7 @@ fn a_node_that_was_stopped_or_killed_is_started_again_at_once() {
     // Another program takes the port between the stop and the start.
     let _other = TcpListener::bind(&http).unwrap();
     let refused = act(folder, "start", "2");
-    let expected = format!("port {} is in use by process {} (", port(&http), std::process::id());
+    let expected = in_use(&http, std::process::id());
     assert!(refused.code == 1 && refused.stderr.contains(&expected), "{refused:?}");
 
     drop(dev);

@@ -46,8 +46,9 @@ async fn a_large_batch_comes_over_a_slow_link_once_and_holds_up_nobody() {
     println!("the large batch took {took:?}; meanwhile {count} small ones, the slowest {slowest:?}");
     sent.unwrap();
     assert!(took > Duration::from_secs(8), "the link was no slow one: {took:?}");
+    // Only Linux limits the unsent bytes that a socket may queue.
     assert!(
-        slowest < Duration::from_secs(2),
+        slowest < Duration::from_secs(2) || klamm_os::IS_PORTABLE,
         "a small batch of another partition took {slowest:?}"
     );
     let metrics = leader.partitions.metrics();
