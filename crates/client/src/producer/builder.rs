@@ -19,6 +19,7 @@ use crate::{Client, Properties, PropertiesError};
 pub(super) struct Options {
     pub partitioner: Option<Arc<dyn Partitioner>>,
     pub sticky_time_max: Option<Duration>,
+    pub resends_valid_records: bool,
     pub trace_context: Option<Arc<dyn Fn() -> Option<TraceContext> + Send + Sync>>,
 }
 
@@ -95,6 +96,13 @@ impl ProducerBuilder {
     /// `batch_size` bytes, as in Java.
     pub fn sticky_time_max(mut self, time: Duration) -> ProducerBuilder {
         self.options.sticky_time_max = Some(time);
+        self
+    }
+
+    /// When a broker refuses a batch and names its invalid records, fails only those records and sends the others again, in
+    /// order. By default the whole batch fails, as in Java. Transactions ignore this option.
+    pub fn resend_valid_records(mut self, resend: bool) -> ProducerBuilder {
+        self.options.resends_valid_records = resend;
         self
     }
 

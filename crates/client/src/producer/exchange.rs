@@ -139,6 +139,7 @@ fn unacknowledged(part: &Part) -> PartitionAnswer {
         base_offset: Offset::NONE,
         append_time: Timestamp::NONE,
         message: None,
+        bad_records: Default::default(),
     }
 }
 
@@ -182,6 +183,11 @@ fn answer(topic: &Arc<str>, partition: &PartitionProduceResponse<'_>) -> Partiti
         base_offset: Offset(partition.base_offset),
         append_time: Timestamp(partition.log_append_time_ms),
         message: message.map(str::to_owned),
+        bad_records: partition
+            .record_errors
+            .iter()
+            .map(|error| (error.batch_index, error.batch_index_error_message.map(str::to_owned)))
+            .collect(),
     }
 }
 

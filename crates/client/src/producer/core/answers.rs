@@ -1,5 +1,6 @@
 //! Handles the result of a produce request: answered, lost, or impossible to build.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_types::{ErrorCode, Moment, NodeId, Offset, PartitionId, Timestamp};
@@ -18,6 +19,8 @@ pub(in crate::producer) struct PartitionAnswer {
     pub base_offset: Offset,
     pub append_time: Timestamp,
     pub message: Option<String>,
+    /// The records that caused a refusal, by their index in the batch, each with its own message.
+    pub bad_records: BTreeMap<i32, Option<String>>,
 }
 
 /// The request that was answered, and when.
@@ -130,6 +133,9 @@ impl<T: Clone> Core<T> {
         queue.flights[index].last = Some(answer.code);
         let is_too_large = matches!(answer.code, ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge);
         if is_too_large && queue.split(index, &config) {
+            return;
+        }
+        if self.resends_valid_records && self.transaction.is_none() && queue.isolate(index, &answer, &config, effects) {
             return;
         }
         let flight = &mut queue.flights[index];

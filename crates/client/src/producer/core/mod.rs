@@ -137,6 +137,7 @@ pub(super) struct Core<T> {
     pub hurry: bool,
     /// The longest time for which records without a key go to one partition.
     pub sticky_time_max: Duration,
+    pub resends_valid_records: bool,
     pub records_accepted: u64,
     pub requests_sent: u64,
     pub batches_retried: u64,
@@ -159,6 +160,7 @@ impl<T: Clone> Core<T> {
             cursor: 0,
             hurry: false,
             sticky_time_max: Duration::MAX,
+            resends_valid_records: false,
             records_accepted: 0,
             requests_sent: 0,
             batches_retried: 0,

@@ -131,6 +131,7 @@ impl Story {
             base_offset: Offset(offset),
             append_time: Timestamp::NONE,
             message: None,
+            bad_records: Default::default(),
         };
         self.event(
             now,

@@ -226,5 +226,6 @@ fn answer(partition: usize, code: ErrorCode, base_offset: Offset) -> PartitionAn
         base_offset,
         append_time: Timestamp::NONE,
         message: None,
+        bad_records: Default::default(),
     }
 }

@@ -132,6 +132,7 @@ fn a_record_that_fails_prevents_the_commit() {
         base_offset: Offset(-1),
         append_time: Timestamp::NONE,
         message: None,
+        bad_records: Default::default(),
     };
     let answered = Event::Answered {
         id: 1,
