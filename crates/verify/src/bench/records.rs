@@ -26,7 +26,7 @@ pub struct Load {
     pub topic: Arc<str>,
     pub config: ProducerConfig,
     pub records: u64,
-    pub record_bytes: usize,
+    pub value: Bytes,
     /// Records per second; `None` is as fast as possible.
     pub rate: Option<f64>,
     /// When the first record is due.
@@ -80,7 +80,7 @@ impl Pace {
 pub fn send(client: Client, load: Load) -> BoxFuture<'static, anyhow::Result<Produced>> {
     Box::pin(async move {
         let producer = client.producer(load.config)?;
-        let (topic, value) = (load.topic, Bytes::from(vec![b'x'; load.record_bytes]));
+        let (topic, value) = (load.topic, load.value);
         let pace = Pace::new(load.rate, load.begin);
         let (mut samples, mut failed) = (Vec::with_capacity(usize::try_from(load.records)?), 0);
         let mut under_way = FuturesUnordered::new();
@@ -153,7 +153,7 @@ pub fn send_times(client: Client, load: Load) -> BoxFuture<'static, anyhow::Resu
             pace.wait(due).await;
             let since = u64::try_from(due.saturating_duration_since(load.begin).as_micros())?;
             let mut value = since.to_be_bytes().to_vec();
-            value.resize(load.record_bytes.max(8), b'x');
+            value.resize(load.value.len().max(8), b'x');
             // The result is ignored: the consumer counts a failed delivery as missing.
             drop(producer.send(ProducerRecord::to(topic.clone()).value(value)).await?);
         }

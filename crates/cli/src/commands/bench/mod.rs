@@ -26,7 +26,13 @@ use measure::{Usage, Watch};
 #[derive(clap::Subcommand)]
 pub enum Command {
     /// Measure producer throughput and acknowledgement latency.
-    Produce(LoadArgs),
+    Produce {
+        #[command(flatten)]
+        load: LoadArgs,
+        /// A file whose bytes are the value of every record, for topics that validate schemas.
+        #[arg(long, value_name = "FILE", conflicts_with = "record_bytes")]
+        value_file: Option<std::path::PathBuf>,
+    },
     /// Measure the throughput of reading a topic from its beginning.
     Consume(ConsumeArgs),
     /// Measure the latency from producer to consumer.
@@ -113,7 +119,7 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
         output::note(format_args!("warning: {}", crate::server::UNOPTIMISED));
     }
     let report = match command {
-        Command::Produce(args) => records::produce(common, &args).await?,
+        Command::Produce { load, value_file } => records::produce(common, &load, value_file.as_deref()).await?,
         Command::Consume(args) => records::consume(common, &args).await?,
         Command::EndToEnd(args) => records::end_to_end(common, &args).await?,
         Command::Rebalance(args) => return rebalance::run(common, &args).await,

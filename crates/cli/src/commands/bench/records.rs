@@ -1,11 +1,13 @@
 //! Measures producing, reading a topic from its beginning, and the latency from producer to consumer.
 
+use std::io::Read;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Context;
 use klamm_client::admin::NewTopic;
-use klamm_client::{Client, ConsumerConfig, ProducerConfig, Start};
+use klamm_client::{Bytes, Client, ConsumerConfig, ProducerConfig, Start};
 use klamm_verify::bench::Latency;
 use klamm_verify::bench::records::{Consumed, Load, read, read_times, send, send_times};
 use tokio::sync::watch;
@@ -16,16 +18,26 @@ use crate::commands::connect;
 use crate::failure::Failure;
 
 /// Produces as fast as possible or at a given rate.
-pub(super) async fn produce(common: &Common, args: &LoadArgs) -> Result<Report, Failure> {
+pub(super) async fn produce(common: &Common, args: &LoadArgs, value_file: Option<&Path>) -> Result<Report, Failure> {
+    let value = match value_file {
+        Some(path) => read_value(path).with_context(|| format!("reading {}", path.display()))?,
+        None => filler(args),
+    };
     prepare(&connect(common).await?, args).await?;
     let mut clients = Vec::new();
     for _ in 0..args.producers.max(1) {
         clients.push(connect(common).await?);
     }
     let (watch, begin) = (Watch::start(&args.pid), Instant::now());
-    let tasks = (0..)
-        .zip(clients)
-        .map(|(number, client)| tokio::spawn(send(client, share(args, number, begin))));
+    let tasks = (0..).zip(clients).map(|(number, client)| {
+        tokio::spawn(send(
+            client,
+            Load {
+                value: value.clone(),
+                ..share(args, number, begin)
+            },
+        ))
+    });
     let tasks: Vec<_> = tasks.collect();
     let (mut samples, mut failed) = (Vec::new(), 0);
     for task in tasks {
@@ -36,12 +48,23 @@ pub(super) async fn produce(common: &Common, args: &LoadArgs) -> Result<Report, 
     let records = samples.len() as u64;
     let counted = Counted {
         records,
-        bytes: records * args.record_bytes as u64,
+        bytes: records * value.len() as u64,
         seconds: begin.elapsed().as_secs_f64(),
         failed,
         latency: Latency::of(samples),
     };
     Ok(report("produce", counted, watch))
+}
+
+fn filler(args: &LoadArgs) -> Bytes {
+    vec![b'x'; args.record_bytes].into()
+}
+
+fn read_value(path: &Path) -> anyhow::Result<Bytes> {
+    let (limit, mut value) = (ProducerConfig::default().request_size_max, Vec::new());
+    std::fs::File::open(path)?.take(limit as u64).read_to_end(&mut value)?;
+    anyhow::ensure!(value.len() < limit, "a value must be shorter than {limit} bytes");
+    Ok(value.into())
 }
 
 /// Creates the topic if requested.
@@ -66,7 +89,7 @@ fn share(args: &LoadArgs, number: u64, begin: Instant) -> Load {
         topic: args.topic.as_str().into(),
         config: producer_config(args),
         records: args.records / producers + u64::from(number < args.records % producers),
-        record_bytes: args.record_bytes,
+        value: filler(args),
         rate: args.rate.map(|rate| rate as f64 / producers as f64),
         begin,
     }
