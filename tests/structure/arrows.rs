@@ -23,6 +23,8 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-trace", "types proto"),
     ("klamm-transport", "types metadata-records proto security"),
     ("klamm-metadata", "types metadata-records text"),
+    ("klamm-serdes", ""),
+    ("klamm-validation", "types record metadata serdes"),
     ("klamm-planner", "types metadata-records metadata"),
     ("klamm-replication", "types record invariants"),
     ("klamm-tiering", "types record"),
@@ -50,7 +52,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     (
         "klamm-broker",
-        "os types record metadata-records proto metadata replication hosting sharing coordinator tiering log bucket partition security trace transport",
+        "os types record metadata-records proto metadata replication hosting sharing coordinator tiering validation log bucket partition security trace transport",
     ),
     (
         "klamm-kafka",
@@ -60,7 +62,6 @@ const ALLOWED: &[(&str, &str)] = &[
         "klamm-node",
         "os types metadata-records text security proto metadata replication coordinator kafka-settings tiering trace transport log bucket controller broker",
     ),
-    ("klamm-serdes", ""),
     ("klamm-client", "types record wire http-client text security serdes"),
     (
         "klamm-mirror",
@@ -70,11 +71,12 @@ const ALLOWED: &[(&str, &str)] = &[
         "klamm-backup",
         "types metadata-records proto metadata tiering restore-points bucket broker",
     ),
-    ("klamm-registry", "types client serdes"),
+    ("klamm-registry", "types client serdes validation"),
+    ("klamm-rest", "types metadata serdes validation broker client registry"),
     ("klamm-console", "types client serdes registry"),
     (
         "klamm-http",
-        "os types security metadata broker kafka node client mirror backup registry console",
+        "os types security metadata broker kafka node client mirror backup registry console rest",
     ),
     ("klamm-allocator", ""),
     ("klamm-verify", "client invariants record types"),

@@ -28,6 +28,7 @@ const ROOMS: &[&str] = &[
     "producer_ids",
     // Streams to and from other brokers.
     "replica_streams",
+    "validation",
     // A topic's settings, and the checks of produced batches.
     "partitions/topic",
     "partitions/to_controller",

@@ -30,6 +30,7 @@ mod security;
 mod server;
 mod setting_checks;
 mod units;
+mod violations;
 mod why;
 
 use std::io::Write;

@@ -39,7 +39,7 @@ pub const UNOPTIMISED: &str = "this build is not optimised, so it is several tim
     `cargo build --release -p klamm`, or set DEPLOY_PROFILE=release for pip, npm and Compose";
 
 /// From 0, as for all other threads, to 19.
-const CONSOLE_NICENESS: i32 = 10;
+const BACKGROUND_NICENESS: i32 = 10;
 
 #[derive(clap::Args)]
 pub struct Args {
@@ -76,19 +76,18 @@ pub fn run(args: Args) -> Result<ExitCode, Failure> {
     let control = runtime("klamm-control", 2)?;
     let data = (0..budgets.data_threads).map(|number| runtime(&format!("klamm-data-{number}"), 1));
     let data: Vec<Runtime> = data.collect::<anyhow::Result<_>>()?;
-    // With TLS, strangers can keep a thread busy. So it is none of those that Raft needs, nor one that a disk can hold
+    // TLS and records can keep a thread busy. So it is none of those that Raft needs, nor one that a disk can hold
     // up: health checks must be answered even then.
-    let http = config.http_ssl_keystore_location.as_ref();
-    let http = http.map(|_| runtime("klamm-http", 1)).transpose()?;
-    let connections = http.as_ref().unwrap_or(&control).handle().clone();
-    let console = console_runtime()?;
+    let http = runtime("klamm-http", 1)?;
+    let (console, produce) = (background_runtime("klamm-console")?, background_runtime("klamm-rest")?);
     let http_threads = HttpThreads {
-        connections,
+        connections: http.handle().clone(),
         console: console.handle().clone(),
+        produce: produce.handle().clone(),
     };
     let addresses = bound_addresses(config);
     let outcome = control.block_on(serve(loaded, &control, &data_threads(&data)?, http_threads, log));
-    let others = data.into_iter().chain(http).chain([console]);
+    let others = data.into_iter().chain([http, console, produce]);
     others.for_each(Runtime::shutdown_background);
     control.shutdown_background();
     outcome.map_err(|failure| Failure {
@@ -120,19 +119,21 @@ fn runtime(name: &str, threads: usize) -> anyhow::Result<Runtime> {
     builder.build().with_context(|| format!("starting the runtime {name}"))
 }
 
-/// A thread for what people ask in the console, such as a search through millions of records. Where processors are scarce,
-/// everything else goes first.
-fn console_runtime() -> anyhow::Result<Runtime> {
+/// A thread for heavy HTTP requests, such as a search through millions of records. Where processors are scarce, everything
+/// else goes first.
+fn background_runtime(name: &str) -> anyhow::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
-    builder.worker_threads(1).thread_name("klamm-console").enable_all();
-    builder.on_thread_start(|| klamm_os::process::set_thread_niceness(CONSOLE_NICENESS));
-    builder.build().context("starting the runtime klamm-console")
+    builder.worker_threads(1).thread_name(name).enable_all();
+    builder.thread_stack_size(klamm_http::PRODUCE_STACK_BYTES);
+    builder.on_thread_start(|| klamm_os::process::set_thread_niceness(BACKGROUND_NICENESS));
+    builder.build().with_context(|| format!("starting the runtime {name}"))
 }
 
 /// The threads for the HTTP port, besides those that answer requests about the node.
 struct HttpThreads {
     connections: Handle,
     console: Handle,
+    produce: Handle,
 }
 
 fn data_threads(runtimes: &[Runtime]) -> anyhow::Result<DataThreads> {
@@ -164,7 +165,7 @@ async fn serve(
     } else {
         None
     };
-    let served = served_by_http(&config, bound.as_ref(), http_threads.console)?;
+    let served = served_by_http(&config, bound.as_ref(), &http_threads)?;
     let connections = http_threads.connections;
     connections.spawn(klamm_http::serve(http, served.clone(), control.handle().clone()));
     let starting = start(config, bound.as_ref(), control, data);
@@ -285,7 +286,11 @@ async fn end_of(node: &Node, stop: &mut StopSignals) -> End {
 }
 
 /// What the HTTP port serves before the node has started.
-fn served_by_http(config: &NodeConfig, bound: Option<&Bound>, console: Handle) -> anyhow::Result<klamm_http::Served> {
+fn served_by_http(
+    config: &NodeConfig,
+    bound: Option<&Bound>,
+    threads: &HttpThreads,
+) -> anyhow::Result<klamm_http::Served> {
     let front_end = bound.map(Bound::metrics);
     let security = klamm_http::Security::of(config, &machine_name(), front_end.clone().unwrap_or_default());
     Ok(klamm_http::Served {
@@ -294,7 +299,9 @@ fn served_by_http(config: &NodeConfig, bound: Option<&Bound>, console: Handle) -
         mirrors: klamm_mirror::Progress::default(),
         listener_certificates: bound.map(Bound::certificates).unwrap_or_default(),
         security: Arc::new(security.context("preparing TLS for the HTTP port")?),
-        console_thread: Some(console),
+        console_thread: Some(threads.console.clone()),
+        produce_thread: Some(threads.produce.clone()),
+        produce_metrics: Arc::default(),
         budgets: Some(config.budgets()),
     })
 }

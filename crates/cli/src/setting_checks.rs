@@ -9,7 +9,7 @@ use std::time::Duration;
 use klamm_client::ErrorCode;
 use klamm_client::admin::{Admin, AlterConfig, ConfigEntry, ConfigResource, ConfigSource};
 use klamm_metadata::config::{DEAD_LETTERS_ENABLE, DeadLetterTopicError, REMOTE_STORAGE_ENABLE, reason_for_no_effect};
-use klamm_metadata::config::{broker_setting, cluster_setting, group_setting, topic_setting};
+use klamm_metadata::config::{broker_setting, cluster_setting, group_setting, is_validation_setting, topic_setting};
 use klamm_types::NodeId;
 
 use crate::failure::Failure;
@@ -19,6 +19,7 @@ const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
 const DEAD_LETTER_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+const PAYLOAD: &str = "klamm.schema.validation.payload";
 const MIN_ISR: &str = "min.insync.replicas";
 /// How many share groups are searched for users of a dead-letter topic.
 const GROUPS_MAX: usize = 1000;
@@ -178,6 +179,20 @@ impl Review {
                 .notes
                 .extend(idle.map(|name| format!("{name} has no effect while {REMOTE_STORAGE_ENABLE} is false")));
         }
+        let switches_on = |name: &String, value: &str| {
+            is_validation_setting(name) && name.ends_with(".validation") && value.eq_ignore_ascii_case("true")
+        };
+        // Redpanda's names are described only once they are set.
+        let sets_switch =
+            |change: &AlterConfig| matches!(change, AlterConfig::Set { name, value } if switches_on(name, value));
+        if is_set(PAYLOAD)
+            && !after.iter().any(|(name, value)| switches_on(name, value))
+            && !changes.iter().any(sets_switch)
+        {
+            review.notes.push(format!(
+                "{PAYLOAD} has no effect without confluent.value.schema.validation=true, or the same for keys"
+            ));
+        }
         for entry in entries.iter().filter(|entry| is_set(&entry.name)) {
             if let Some(reason) = entry.documentation.as_deref().and_then(reason_for_no_effect) {
                 review
@@ -227,6 +242,7 @@ fn is_checked(name: &str) -> bool {
     ];
     let mut pairs = ORDERED.iter().chain(&CAPPED).chain(&NEEDS_POLICY);
     name.starts_with("errors.deadletterqueue.")
+        || name == PAYLOAD
         || NEEDS_TIERING.contains(&name)
         || pairs.any(|(one, other)| name == *one || name == *other)
         || docs

@@ -124,23 +124,27 @@ pub async fn group<'a>(
         None => hosts.map(at_http_port).collect(),
     };
     args.places.check(common, &addresses).await?;
-    let client = args.places.client(common)?;
     let path = format!("/why/group?group={}", utf8_percent_encode(group, NON_ALPHANUMERIC));
-    let mut asked: FuturesUnordered<_> = addresses
-        .iter()
-        .map(|address| one::<GroupAnswer>(&client, address, &path))
-        .collect();
+    let GroupAnswer { entries, .. } = first_answer(&args.places.client(common)?, &addresses, &path).await?;
+    let entries = entries.into_iter().map(|entry| history::Entry {
+        group: group.to_owned(),
+        at: Timestamp(entry.at_ms),
+        happened: entry.happened,
+    });
+    Ok(entries.collect())
+}
+
+/// Asks all nodes, and returns the first successful answer.
+pub async fn first_answer<T: DeserializeOwned>(
+    client: &http::Client,
+    addresses: &[String],
+    path: &str,
+) -> Result<T, Failure> {
+    let mut asked: FuturesUnordered<_> = addresses.iter().map(|address| one(client, address, path)).collect();
     let mut failure = None;
     while let Some(answer) = asked.next().await {
         match answer {
-            Ok(GroupAnswer { entries, .. }) => {
-                let entries = entries.into_iter().map(|entry| history::Entry {
-                    group: group.to_owned(),
-                    at: Timestamp(entry.at_ms),
-                    happened: entry.happened,
-                });
-                return Ok(entries.collect());
-            }
+            Ok(answer) => return Ok(answer),
             Err(error) => failure = more_useful(failure, error),
         }
     }

@@ -134,7 +134,7 @@ fn nullable<S: Source>(source: &mut S) -> Result<Option<Range<usize>>, RecordErr
     }
 }
 
-fn header<S: Source>(source: &mut S) -> Result<(Range<usize>, Option<Range<usize>>), RecordError> {
+pub(crate) fn header<S: Source>(source: &mut S) -> Result<(Range<usize>, Option<Range<usize>>), RecordError> {
     let key = nullable(source)?.ok_or(RecordError::NullHeaderKey)?;
     Ok((key, nullable(source)?))
 }

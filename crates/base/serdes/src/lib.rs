@@ -10,12 +10,15 @@ mod avro;
 mod comparison;
 mod json;
 mod json_schema;
+pub mod json_text;
+mod meter;
 #[cfg(test)]
 mod mutated;
 pub mod prefix;
 mod protobuf;
 #[cfg(test)]
 mod table;
+mod trouble;
 mod varint;
 
 use std::fmt;
@@ -25,6 +28,7 @@ use std::sync::Arc;
 
 use avro::AvroSchema;
 use json_schema::JsonSchema;
+pub use meter::{Meter, Stop};
 use protobuf::ProtobufSchema;
 
 /// The longest schema that is read, its references included. A Kafka record, in which registries store them, is
@@ -244,6 +248,43 @@ impl Schema {
         match &self.parsed {
             Parsed::Avro(schema) => schema.from_json(json),
             Parsed::Json(schema) => schema.from_json(json),
+            Parsed::Protobuf(schema) => schema.from_json(json),
+        }
+    }
+
+    /// Splits a payload into Protobuf's encoded message indexes and the rest. The other formats have no indexes.
+    pub fn split_indexes<'a>(&self, payload: &'a [u8]) -> Result<(&'a [u8], &'a [u8]), PayloadError> {
+        match &self.parsed {
+            Parsed::Avro(_) | Parsed::Json(_) => Ok((&[], payload)),
+            Parsed::Protobuf(_) => protobuf::split_indexes(payload),
+        }
+    }
+
+    /// The name that subject name strategies use: Avro's full name, JSON Schema's title, or the full name of the Protobuf
+    /// message that the indexes select.
+    pub fn record_name(&self, indexes: &[u8]) -> Option<String> {
+        match &self.parsed {
+            Parsed::Avro(schema) => schema.record_name(),
+            Parsed::Json(schema) => schema.title.clone(),
+            Parsed::Protobuf(schema) => schema.record_name(indexes),
+        }
+    }
+
+    /// Checks that a payload can be decoded. With JSON Schema, any JSON passes.
+    pub fn check_encoding(&self, indexes: &[u8], payload: &[u8], meter: &Meter<'_>) -> Result<(), PayloadError> {
+        match &self.parsed {
+            Parsed::Avro(schema) => schema.validate_payload(payload, meter),
+            Parsed::Json(schema) => schema.to_json(payload).map(drop),
+            Parsed::Protobuf(schema) => schema.validate_payload(indexes, payload, meter),
+        }
+    }
+
+    /// Like [`Schema::from_json`], for the JSON encoding that each format specifies. Avro's defaults can make a payload much
+    /// larger than its JSON, so that encoder stops at `bytes_max`.
+    pub fn from_standard_json(&self, json: &str, bytes_max: usize) -> Result<Vec<u8>, PayloadError> {
+        match &self.parsed {
+            Parsed::Avro(schema) => schema.from_standard_json(json, bytes_max),
+            Parsed::Json(schema) => schema.from_json(json).map(|_| json_text::compact(json)),
             Parsed::Protobuf(schema) => schema.from_json(json),
         }
     }

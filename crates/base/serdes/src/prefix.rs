@@ -27,6 +27,7 @@ pub fn uuid_text(bytes: &[u8]) -> String {
 
 /// The id of the schema, and the payload. With Protobuf, this still begins with the indexes of the message, which
 /// [`crate::Schema::to_json`] expects there. None if the payload doesn't begin with 0 and an id.
+#[inline]
 pub fn read(payload: &[u8]) -> Option<(u32, &[u8])> {
     let (id, rest) = payload.strip_prefix(&[0])?.split_first_chunk()?;
     Some((u32::from_be_bytes(*id), rest))
@@ -42,16 +43,18 @@ pub fn write(id: u32, payload: &[u8]) -> Vec<u8> {
 
 /// The schema that the value of a header names.
 pub fn from_header(value: &[u8]) -> Option<SchemaId> {
-    Some(split_header(value)?.0)
+    Some(split(value)?.0)
 }
 
 /// With Protobuf, the indexes of the message stand in the header, too: put them before the payload for
 /// [`crate::Schema::to_json`]. Empty with other schemas.
 pub fn message_indexes(value: &[u8]) -> &[u8] {
-    split_header(value).map_or(&[], |(_, rest)| rest)
+    split(value).map_or(&[], |(_, rest)| rest)
 }
 
-fn split_header(value: &[u8]) -> Option<(SchemaId, &[u8])> {
+/// The id or GUID at the start of a header or a payload, and the bytes after it.
+#[inline]
+pub fn split(value: &[u8]) -> Option<(SchemaId, &[u8])> {
     if let Some((id, rest)) = read(value) {
         return Some((SchemaId::Id(id), rest));
     }

@@ -92,6 +92,13 @@ pub enum Command {
     Restore(deleted_topics::Restore),
     /// Delete the oldest records of a topic. They cannot be restored.
     DeleteRecords(delete_records::Args),
+    /// Show which clients send records that fail schema validation, and why.
+    Violations {
+        /// The topic's name.
+        name: String,
+        #[command(flatten)]
+        places: why::Places,
+    },
     /// Explain why leaders and in-sync replicas changed, and how long there was no leader.
     Why {
         /// A topic, or one of its partitions, such as orders-0.
@@ -110,14 +117,19 @@ fn with_default_of_alter(flag: clap::Arg) -> clap::Arg {
 }
 
 pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
-    if let Command::Why { subject, args } = &command {
-        why::topic(common, subject, args).await?;
-        return Ok(ExitCode::SUCCESS);
+    // These two commands do not use the Kafka protocol.
+    match &command {
+        Command::Why { subject, args } => why::topic(common, subject, args).await?,
+        Command::Violations { name, places } => crate::violations::show(common, name, places).await?,
+        _ => return run_with_admin(common, command).await,
     }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn run_with_admin(common: &Common, command: Command) -> Result<ExitCode, Failure> {
     let admin = connect(common).await?.admin();
     match command {
-        // Handled above, because it does not use the Kafka protocol.
-        Command::Why { .. } => {}
+        Command::Why { .. } | Command::Violations { .. } => {}
         Command::Create {
             name,
             partitions,

@@ -48,6 +48,9 @@ pub const LOG_REPORTS_LEVEL: u32 = 10;
 /// From this level on, backups use packs and spare copies and verify themselves, and the metadata show inherited objects.
 pub const VERIFIED_BACKUPS_LEVEL: u32 = LOG_REPORTS_LEVEL;
 
+/// From this level on, every broker applies the topic settings for schema validation.
+pub const VALIDATION_LEVEL: u32 = LOG_REPORTS_LEVEL;
+
 /// A metadata level, and what it adds to the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {
@@ -106,7 +109,7 @@ pub const LEVELS: &[Level] = &[
     Level {
         number: LOG_REPORTS_LEVEL,
         adds: "unclean elections that compare logs, the replacement of unreachable leaders, packed and verified \
-               backups, and restores of one topic",
+               backups, restores of one topic, and schema validation",
     },
 ];
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use klamm_metadata::Image;
-use klamm_metadata::config::{check_topic_setting, topic_setting};
+use klamm_metadata::config::{check_topic_setting, is_validation_setting, topic_setting};
 use klamm_metadata::mirror::{COPIED_SETTINGS, TIER_SETTINGS};
 use klamm_types::counted;
 
@@ -49,7 +49,8 @@ pub fn select(source: &[SourceSetting]) -> Selection {
     let mut selection = Selection::default();
     for setting in source.iter().filter(|setting| setting.name != TIMESTAMP_DIFFERENCE) {
         let is_listed = COPIED_SETTINGS.contains(&setting.name.as_str());
-        if !is_listed && !setting.is_override {
+        // Validation has no cluster-wide defaults, so only its overrides matter.
+        if (!is_listed || is_validation_setting(&setting.name)) && !setting.is_override {
             continue;
         }
         // A broker's `log.retention.hours=-1` may appear as any negative number.
@@ -77,6 +78,19 @@ pub fn select(source: &[SourceSetting]) -> Selection {
 }
 
 impl Selection {
+    /// Omits the settings that need a higher metadata level than this cluster has.
+    #[must_use]
+    pub fn within_level(mut self, image: &Image) -> Selection {
+        self.copied.retain(|name, _| {
+            let Some(reason) = image.lacks_setting(name) else {
+                return true;
+            };
+            self.omitted.insert(name.clone(), reason);
+            false
+        });
+        self
+    }
+
     /// Makes a new copy of a tiered topic tiered too, if this cluster can. Otherwise the history would fill the disks.
     #[must_use]
     pub fn with_tier(mut self, source: &[SourceSetting], image: &Image, topic: &str) -> Selection {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use klamm_metadata::Image;
-use klamm_metadata::config::SCHEMAS_TOPIC;
+use klamm_metadata::config::{SCHEMAS_TOPIC, is_validation_setting};
 use klamm_metadata::image::Resource;
 use klamm_metadata::mirror::{Link, MirroredTopic, Selection};
 use klamm_metadata_records::id_bytes;
@@ -144,11 +144,17 @@ pub fn change(image: &Image, source: &Listed, mut settings: BTreeMap<String, Str
         // The controller keeps this topic compacted.
         settings.remove("cleanup.policy");
     }
+    let mut removed = Vec::new();
     if let Some((local, mirrored)) = image.topic_by_name(name).zip(image.mirrored_topic_by_name(name)) {
         let resource = Resource::Topic(local.name.clone());
+        let own = image.configs().get(&resource).into_iter().flat_map(|own| own.keys());
+        removed.extend(
+            own.filter(|name| is_validation_setting(name) && !settings.contains_key(*name))
+                .cloned(),
+        );
         settings.retain(|name, value| image.config(&resource, name) != Some(value));
         let learns_id = mirrored.source_topic_id.is_none() && source.id != TopicId::ZERO;
-        if settings.is_empty() && source.partitions <= local.partitions.len() && !learns_id {
+        if settings.is_empty() && removed.is_empty() && source.partitions <= local.partitions.len() && !learns_id {
             return None;
         }
     }
@@ -156,10 +162,11 @@ pub fn change(image: &Image, source: &Listed, mut settings: BTreeMap<String, Str
         name,
         value: Some(value),
     };
+    let removed = removed.into_iter().map(|name| TopicSetting { name, value: None });
     Some(SourceTopic {
         topic_id: id_bytes(source.id.as_bytes()),
         partitions: i32::try_from(source.partitions).unwrap_or(i32::MAX),
-        configs: settings.into_iter().map(setting).collect(),
+        configs: settings.into_iter().map(setting).chain(removed).collect(),
     })
 }
 

@@ -136,6 +136,9 @@ pub struct Produce {
     pub origin: Origin,
     /// The disk has no room for the batch at the moment, or the memory has no room for its producer.
     pub disk_full: bool,
+    /// Schema validation refuses the batch. The leader still sees it, because a duplicate must get its original offset,
+    /// and the producer's later batches must not overtake it.
+    pub refusal: Option<ErrorCode>,
 }
 
 /// A request to delete the records below an offset.

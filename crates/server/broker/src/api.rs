@@ -4,6 +4,8 @@
 //! The Kafka front end converts its requests to these types, and the results back. Partitions are named by topic id;
 //! the front end looks up topic names in the metadata image.
 
+use std::borrow::Cow;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +15,7 @@ pub use klamm_record::AbortedTransaction;
 use klamm_record::BadRecord;
 use klamm_replication::ReadFrom;
 pub use klamm_replication::{Acks, EpochEnd, Generation, Isolation, Produced};
+use klamm_security::Principal;
 use klamm_types::{
     ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId,
     Sequence, Timestamp, TopicId, TopicPartition,
@@ -28,6 +31,18 @@ pub struct ProduceRequest {
     pub timeout: Duration,
     /// The transaction that a transactional batch belongs to.
     pub transaction: Option<Transaction>,
+    /// `None` for the broker's own writes, which schema validation does not judge.
+    pub sender: Option<Arc<Sender>>,
+}
+
+/// The client that sent a batch.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Sender {
+    pub client_id: String,
+    pub principal: Principal,
+    pub address: IpAddr,
+    /// Whether the registry would show this client the schemas of all subjects.
+    pub reads_all_schemas: bool,
 }
 
 /// A producer's transaction, as a request names it.
@@ -77,6 +92,22 @@ pub struct LeaderHint {
 /// How many bad records a Produce response names.
 pub const RECORD_ERRORS_MAX: usize = 100_000;
 
+/// A record that caused its batch to be refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordError {
+    pub index: i32,
+    pub message: Cow<'static, str>,
+}
+
+impl From<BadRecord> for RecordError {
+    fn from(bad: BadRecord) -> RecordError {
+        RecordError {
+            index: bad.index,
+            message: bad.fault.message().into(),
+        }
+    }
+}
+
 /// Why one partition's part of a request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionError {
@@ -84,7 +115,7 @@ pub struct PartitionError {
     /// A sentence for people, if it says more than the code.
     pub message: Option<String>,
     /// Refused records of the batch, in order.
-    pub record_errors: Vec<BadRecord>,
+    pub record_errors: Vec<RecordError>,
     /// The leader, if `code` says that this broker does not lead or that the epoch is stale.
     pub leader: Option<LeaderHint>,
 }

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::thread::JoinHandle;
+use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -57,6 +57,11 @@ pub struct DiskThreads {
 
 impl DiskThreads {
     pub fn start(config: DiskThreadsConfig) -> std::io::Result<DiskThreads> {
+        DiskThreads::start_with(config, Builder::new)
+    }
+
+    /// For threads that need other settings than the default ones, such as a larger stack.
+    pub fn start_with(config: DiskThreadsConfig, builder: impl Fn() -> Builder) -> std::io::Result<DiskThreads> {
         let shared = Arc::new(Shared {
             state: Mutex::new(State::default()),
             ready: Condvar::new(),
@@ -68,7 +73,7 @@ impl DiskThreads {
         };
         for index in 0..config.threads.max(1) {
             let shared = Arc::clone(&pool.shared);
-            let builder = std::thread::Builder::new().name(format!("{}-{index}", config.name));
+            let builder = builder().name(format!("{}-{index}", config.name));
             pool.threads.push(builder.spawn(move || shared.run())?);
         }
         Ok(pool)

@@ -26,3 +26,4 @@ pub mod replica_streams;
 pub mod services;
 pub mod space;
 pub mod tier;
+pub mod validation;

@@ -36,6 +36,10 @@ impl MirrorPort {
         MirrorPort { partitions, backend }
     }
 
+    pub fn schemas(&self) -> &crate::validation::Schemas {
+        &self.partitions.validation().schemas
+    }
+
     pub fn node(&self) -> NodeId {
         self.partitions.node()
     }

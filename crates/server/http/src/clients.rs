@@ -1,4 +1,4 @@
-//! The clients with which the console and the registry ask brokers: one for each person, with that person's rights.
+//! The clients with which the HTTP port asks brokers: one for each person, with that person's rights.
 
 use std::io;
 use std::sync::{Arc, OnceLock, Weak};
@@ -12,43 +12,65 @@ use tokio::runtime::Handle;
 
 use crate::recent::Recent;
 
-const CLIENTS_MAX: usize = 100;
+const CONSOLE_CLIENTS_MAX: usize = 100;
 /// A client that nobody has used for so long is dropped, with its connections.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 const LOOK_INTERVAL: Duration = Duration::from_secs(60);
 /// People don't wait for a minute, which is the client's default.
 const API_TIMEOUT: Duration = Duration::from_secs(15);
 
-pub(crate) struct Clients {
+/// The purpose of some clients.
+pub(crate) struct Usage<T> {
+    pub client_id: &'static str,
+    pub auto_create_topics: bool,
+    pub count_max: usize,
+    /// Makes the value that is kept for a requester.
+    pub wrap: Box<dyn Fn(Client) -> T + Send + Sync>,
+}
+
+impl Usage<Client> {
+    pub fn console() -> Usage<Client> {
+        Usage {
+            client_id: "klamm-http",
+            // Looking at a topic must not create it.
+            auto_create_topics: false,
+            count_max: CONSOLE_CLIENTS_MAX,
+            wrap: Box::new(|client| client),
+        }
+    }
+}
+
+pub(crate) struct Clients<T = Client> {
     node: Arc<OnceLock<Arc<Node>>>,
     /// Where their tasks run.
     thread: Handle,
-    recent: Mutex<Recent<Requester, Client>>,
+    usage: Usage<T>,
+    recent: Mutex<Recent<Requester, T>>,
 }
 
-impl Clients {
-    pub fn new(node: Arc<OnceLock<Arc<Node>>>, thread: &Handle) -> Arc<Clients> {
+impl<T: Clone + Send + 'static> Clients<T> {
+    pub fn new(node: Arc<OnceLock<Arc<Node>>>, thread: &Handle, usage: Usage<T>) -> Arc<Clients<T>> {
         let clients = Arc::new(Clients {
             node,
             thread: thread.clone(),
-            recent: Mutex::new(Recent::new(CLIENTS_MAX, IDLE_MAX)),
+            recent: Mutex::new(Recent::new(usage.count_max, IDLE_MAX)),
+            usage,
         });
         thread.spawn(forget_idle(Arc::downgrade(&clients)));
         clients
     }
 
     /// The client of somebody. `None` as long as this node knows no broker.
-    pub fn of(&self, requester: Requester) -> Option<Client> {
+    pub fn of(&self, requester: Requester) -> Option<T> {
         let (now, mut recent) = (Instant::now(), self.recent.lock());
         if let Some(client) = recent.get(&requester, now) {
             return Some(client);
         }
         let node = self.node.get()?;
         let config = ClientConfig {
-            client_id: "klamm-http".to_owned(),
+            client_id: self.usage.client_id.to_owned(),
             api_timeout: API_TIMEOUT,
-            // Looking at a topic must not create it.
-            auto_create_topics: false,
+            auto_create_topics: self.usage.auto_create_topics,
             ..ClientConfig::new(node.bootstrap_inside())
         };
         let connector = Inside {
@@ -59,12 +81,13 @@ impl Clients {
         let client = Client::start_over(config, Arc::new(connector)).ok()?;
         // It will be needed at once.
         client.refresh();
-        recent.add(requester, client.clone(), now);
-        Some(client)
+        let kept = (self.usage.wrap)(client);
+        recent.add(requester, kept.clone(), now);
+        Some(kept)
     }
 }
 
-async fn forget_idle(clients: Weak<Clients>) {
+async fn forget_idle<T: Clone>(clients: Weak<Clients<T>>) {
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
         let Some(clients) = clients.upgrade() else { return };

@@ -40,6 +40,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tower::ServiceExt;
 
 use crate::Security;
+use crate::produce::Producing;
 
 const CONNECTIONS_PER_ADDRESS_MAX: usize = 128;
 /// Whoever comes above these limits gets one answer, if the request comes at once: health checks must not fail because
@@ -92,6 +93,7 @@ pub(crate) struct Port {
     routes: Router,
     /// The threads that answer requests.
     answering: Handle,
+    producing: Arc<Producing>,
     /// Set if the port uses TLS.
     certificates: Option<Arc<Certificates>>,
     principal_mapping: PrincipalMapping,
@@ -104,10 +106,17 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    pub fn new(routes: Router, answering: Handle, security: &Security, budgets: &Budgets) -> Arc<Port> {
+    pub fn new(
+        routes: Router,
+        answering: Handle,
+        producing: Arc<Producing>,
+        security: &Security,
+        budgets: &Budgets,
+    ) -> Arc<Port> {
         Arc::new(Port {
             routes,
             answering,
+            producing,
             certificates: security.certificates.clone(),
             principal_mapping: security.principal_mapping.clone(),
             connections: ConnectionLimit::new(budgets.http_connections, CONNECTIONS_PER_ADDRESS_MAX),
@@ -217,6 +226,10 @@ impl Port {
 
     async fn answer(self: Arc<Port>, request: Request<Incoming>, peer: Peer) -> Result<Response, JoinError> {
         let mut request = request.map(Body::new);
+        if klamm_rest::is_route(request.uri().path()) {
+            let answer = Arc::clone(&self.producing).answer(request, peer);
+            return AbortOnDropHandle::new(self.producing.thread.spawn(answer)).await;
+        }
         request.extensions_mut().insert(peer);
         let task = self.answering.spawn(self.routes.clone().oneshot(request));
         // If the client goes, nobody needs the answer any more.

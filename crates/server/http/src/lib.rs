@@ -1,5 +1,5 @@
-//! A node's HTTP interface: health, status and metrics, which are read-only, and for people and serialisers the web console
-//! and the schema registry. `security` decides who may read what.
+//! A node's HTTP interface: health, status and metrics, which are read-only, and the web console, the schema registry and
+//! the REST Proxy routes. `security` decides who may read what.
 //!
 //! It answers as soon as the process starts: a node that recovers its logs for an hour is alive, but not ready.
 
@@ -10,9 +10,11 @@ mod limits;
 pub mod metrics;
 mod names;
 mod permits;
+mod produce;
 mod recent;
 mod refusal;
 mod routes;
+mod schemas;
 mod security;
 mod why;
 
@@ -34,10 +36,14 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::JoinError;
+use tokio_util::task::AbortOnDropHandle;
 
+use clients::{Clients, Usage};
 use connections::Port;
+pub use klamm_rest::STACK_BYTES as PRODUCE_STACK_BYTES;
 use limits::{blocking, limited};
 pub use names::is_of_other_site;
+use produce::Producing;
 pub use routes::protect;
 pub use security::Security;
 
@@ -57,6 +63,9 @@ pub struct Served {
     /// The thread of the console and the registry, which may be busy for seconds. `None`: the threads that answer everything
     /// else.
     pub console_thread: Option<Handle>,
+    /// The same for the REST Proxy routes. Its threads need [`PRODUCE_STACK_BYTES`].
+    pub produce_thread: Option<Handle>,
+    pub produce_metrics: Arc<klamm_rest::metrics::Metrics>,
     /// `None`: the budgets of a node with default settings.
     pub budgets: Option<Budgets>,
 }
@@ -101,7 +110,17 @@ pub fn serve(listener: TcpListener, served: Served, answering: Handle) -> BoxFut
         let security = Arc::clone(&served.security);
         let budgets = served.budgets();
         let limited = |route| limited(route, budgets.http_response_bytes);
-        let console_and_registry = routes::router(&served, served.console_thread.as_ref().unwrap_or(&answering));
+        let console_thread = served.console_thread.as_ref().unwrap_or(&answering);
+        let clients = Clients::new(Arc::clone(&served.node), console_thread, Usage::console());
+        let registry = schemas::registry(&served, &clients);
+        let _supplying =
+            AbortOnDropHandle::new(console_thread.spawn(schemas::supply_broker(served.clone(), Arc::clone(&registry))));
+        let producing = Producing::new(
+            &served,
+            Arc::clone(&registry),
+            served.produce_thread.as_ref().unwrap_or(&answering),
+        );
+        let console_and_registry = routes::router(&served, console_thread, &clients, registry);
         let routes = Router::new()
             .route("/healthz", get(healthz))
             .route("/readyz", get(readyz))
@@ -116,11 +135,14 @@ pub fn serve(listener: TcpListener, served: Served, answering: Handle) -> BoxFut
             .route("/why/partition", limited(get(why::partition)))
             .route("/why/cluster", limited(get(why::cluster)))
             .route("/why/group", limited(get(why::group)))
+            .route("/why/violations", limited(get(why::violations)))
             .layer(middleware::from_fn_with_state(served.clone(), security::guard))
             .with_state(served);
         // In this order, paths that don't exist are those of the node.
         let routes = console_and_registry.merge(routes);
-        Port::new(routes, answering, &security, &budgets).serve(listener).await;
+        Port::new(routes, answering, producing, &security, &budgets)
+            .serve(listener)
+            .await;
     })
 }
 
@@ -196,6 +218,7 @@ async fn metrics_text(node: &Node, served: &Served) -> Result<String, JoinError>
     let mut families = node.metrics().await;
     families.extend(served.front_end.iter().flat_map(|front_end| front_end.families()));
     families.extend(klamm_mirror::metrics::families(node, &served.mirrors));
+    families.extend(served.produce_metrics.families());
     let mut expiries = node.certificate_expiries();
     for certificates in served.listener_certificates.iter().chain(&served.security.certificates) {
         expiries.extend(certificates.expiries());

@@ -39,6 +39,8 @@ pub fn catalogue() -> Vec<&'static Definition> {
     let mut all = klamm_node::metric_definitions();
     all.extend(klamm_kafka::Metrics::definitions());
     all.extend(klamm_mirror::metrics::DEFINITIONS);
+    all.extend(klamm_broker::validation::DEFINITIONS);
+    all.extend(klamm_rest::metrics::DEFINITIONS);
     all.extend(DEFINITIONS);
     all.sort_by_key(|definition| definition.name);
     all

@@ -26,8 +26,10 @@ pub(crate) enum Refusal {
         "this cluster requires authentication, so this port serves records and schemas only with http_login = true"
     )]
     NeedsLogins,
-    #[error("schemas can't be changed from a browser: the setting http_console is read-only")]
-    ReadOnly,
+    #[error("{0} from a browser: the setting http_console is read-only")]
+    ReadOnly(&'static str),
+    #[error("producing over HTTP is switched off on this node; see the setting http_produce")]
+    ProduceOff,
     #[error("this node does not know of any broker yet")]
     NoBroker,
     #[error("the request is longer than {bytes_max} bytes")]
@@ -78,7 +80,8 @@ impl Refusal {
             Refusal::OtherSite(_)
             | Refusal::OtherName(_)
             | Refusal::NeedsLogins
-            | Refusal::ReadOnly
+            | Refusal::ReadOnly(_)
+            | Refusal::ProduceOff
             | Refusal::NotPermitted { .. } => StatusCode::FORBIDDEN,
             Refusal::UsersNotKnown | Refusal::NoBroker | Refusal::TooMany | Refusal::Busy => {
                 StatusCode::SERVICE_UNAVAILABLE
@@ -92,9 +95,11 @@ impl Refusal {
 
     fn code(&self) -> ErrorCode {
         match self {
-            Refusal::OtherSite(_) | Refusal::OtherName(_) | Refusal::ReadOnly | Refusal::TooLarge { .. } => {
-                ErrorCode::InvalidRequest
-            }
+            Refusal::OtherSite(_)
+            | Refusal::OtherName(_)
+            | Refusal::ReadOnly(_)
+            | Refusal::ProduceOff
+            | Refusal::TooLarge { .. } => ErrorCode::InvalidRequest,
             Refusal::UsersNotKnown | Refusal::NoBroker | Refusal::TooMany | Refusal::Busy => {
                 ErrorCode::BrokerNotAvailable
             }
@@ -111,6 +116,14 @@ impl Refusal {
             Form::Text => (status, format!("{text}\n")).into_response(),
             Form::Json => why::error(status, self.code(), &text),
             Form::Registry => (status, Json(json!({"error_code": status.as_u16(), "message": text}))).into_response(),
+            Form::RestProxy => {
+                let code = match status {
+                    StatusCode::UNAUTHORIZED => 40101,
+                    StatusCode::FORBIDDEN => 40301,
+                    other => other.as_u16(),
+                };
+                (status, Json(json!({"error_code": code, "message": text}))).into_response()
+            }
         };
         match status {
             StatusCode::UNAUTHORIZED => ([(WWW_AUTHENTICATE, BASIC)], response).into_response(),
@@ -126,6 +139,7 @@ pub(crate) enum Form {
     Json,
     /// As a schema registry does.
     Registry,
+    RestProxy,
 }
 
 impl Form {

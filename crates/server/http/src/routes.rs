@@ -15,7 +15,6 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use axum::{Extension, Router};
 use klamm_broker::connection_limit::{ConnectionLimit, ConnectionPermit};
-use klamm_broker::grpc::kafka::Requester;
 use klamm_console::{Changes, Console, Session};
 use klamm_node::config::HttpConsole;
 use klamm_registry::{Permits, Registry};
@@ -61,14 +60,7 @@ struct Shared {
 }
 
 /// The routes, without those that the settings switch off.
-pub(crate) fn router(served: &Served, thread: &Handle) -> Router {
-    let clients = Clients::new(served.node.clone(), thread);
-    let own = clients.clone();
-    let node = served.node.clone();
-    let registry = Registry::with_write_guard(
-        move || own.of(Requester::Node),
-        move || klamm_mirror::registry_write_refusal(&node.get()?.image()),
-    );
+pub(crate) fn router(served: &Served, thread: &Handle, clients: &Arc<Clients>, registry: Arc<Registry>) -> Router {
     let shared = |area| Shared {
         area,
         served: served.clone(),
@@ -148,16 +140,12 @@ impl Shared {
         let is_read_only =
             self.served.security.console == HttpConsole::ReadOnly && request.headers.contains_key(ORIGIN);
         if is_read_only && self.area == Area::Registry && !only_reads_schemas(&request.method, request.uri.path()) {
-            return Err(Refusal::ReadOnly);
+            return Err(Refusal::ReadOnly("schemas can't be changed"));
         }
         let (body, permit) = body::read(body, &self.large_bodies, peer.address.ip()).await?;
         // The registry has its own client.
         if self.area == Area::Console {
-            let requester = Requester::User {
-                principal: person.principal.clone(),
-                address: person.address.to_canonical(),
-            };
-            match self.clients.of(requester) {
+            match self.clients.of(person.requester()) {
                 Some(client) => drop(request.extensions.insert(client)),
                 // The pages also open without one, and tell what is wrong.
                 None if ["/", klamm_console::SCRIPT_PATH].contains(&request.uri.path()) => {}

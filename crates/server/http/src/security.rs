@@ -34,10 +34,11 @@ use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use klamm_broker::access::{AccessMode, AccessSettings};
+use klamm_broker::grpc::kafka::Requester;
 use klamm_kafka::{Access, LogLimit, Logins, Metrics, Resource};
 use klamm_metadata::access::Operation;
 use klamm_node::Node;
-use klamm_node::config::{HttpConsole, NodeConfig, Role};
+use klamm_node::config::{HttpConsole, HttpProduce, NodeConfig, Role};
 use klamm_security::tls::{ClientAuth, ServerFiles, TlsError};
 use klamm_security::{Certificates, Principal, PrincipalMapping, Secret};
 use tokio::time::timeout;
@@ -63,6 +64,7 @@ pub struct Security {
     names: Names,
     pub(crate) console: HttpConsole,
     pub(crate) has_registry: bool,
+    pub(crate) accepts_records: bool,
     /// Whether clients of some listener must show who they are.
     has_strict_listener: bool,
     log: LogLimit,
@@ -96,6 +98,10 @@ impl Security {
             names: Names::of(config, machine),
             console: config.http_console,
             has_registry: config.http_schema_registry,
+            accepts_records: match config.http_produce {
+                HttpProduce::Auto => config.http_console == HttpConsole::On,
+                explicit => explicit == HttpProduce::On,
+            },
             // A node that is no broker can't know what the listeners of the others demand.
             has_strict_listener: config.has_strict_listener() || !config.has_role(Role::Broker),
             log: LogLimit::default(),
@@ -149,7 +155,7 @@ fn needs(path: &str) -> Needs {
     match path {
         "/healthz" | "/readyz" | "/available" | "/in-sync" => Needs::Nothing,
         "/metrics" => Needs::Metrics,
-        "/why/topic" | "/why/partition" | "/why/group" => Needs::Login,
+        "/why/topic" | "/why/partition" | "/why/group" | "/why/violations" => Needs::Login,
         // It contains what is stored of passwords.
         "/metadata/backup" => Needs::OnCluster(Operation::Alter),
         _ => Needs::OnCluster(Operation::Describe),
@@ -166,6 +172,15 @@ pub(crate) struct Person {
     pub principal: Principal,
     pub address: IpAddr,
     pub has_logged_in: bool,
+}
+
+impl Person {
+    pub fn requester(&self) -> Requester {
+        Requester::User {
+            principal: self.principal.clone(),
+            address: self.address.to_canonical(),
+        }
+    }
 }
 
 /// Answers a request, or says why not.

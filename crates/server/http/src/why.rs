@@ -1,9 +1,10 @@
-//! `/why/…`: returns as JSON why leaders, in-sync replicas, brokers, the controller and groups changed. Errors are JSON
-//! too.
+//! `/why/…`: returns as JSON why leaders, in-sync replicas, brokers, the controller and groups changed, and why records
+//! failed schema validation. Errors are JSON too.
 
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use klamm_kafka::Resource;
@@ -15,9 +16,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::Served;
+use crate::connections::Peer;
 use crate::limits::blocking;
 use crate::refusal::Form;
-use crate::security::Caller;
+use crate::security::{Area, Caller};
 
 #[derive(Deserialize)]
 pub struct OfTopic {
@@ -53,6 +55,29 @@ pub async fn topic(served: State<Served>, caller: Extension<Caller>, asked: Aske
 pub async fn partition(served: State<Served>, caller: Extension<Caller>, asked: Asked<OfPartition>) -> Response {
     let asked = asked.map(|Query(asked)| (asked.topic, Some(asked.partition), asked.max));
     of_topic(served, caller, asked).await
+}
+
+/// A message can quote field names and map keys from records, so it needs the same right as the records in the console.
+pub async fn violations(
+    State(served): State<Served>,
+    Extension(peer): Extension<Peer>,
+    asked: Asked<OfTopic>,
+    request: Parts,
+) -> Response {
+    let topic = match asked {
+        Ok(Query(OfTopic { topic, .. })) => topic,
+        Err(rejection) => return malformed(&rejection),
+    };
+    let person = served.admit_person(Area::Registry, &request, &peer).await;
+    if let Err(refusal) =
+        person.and_then(|person| served.check_person(&person, Operation::Read, Resource::Topic(&topic)))
+    {
+        return refusal.answer(Form::Json);
+    }
+    answer(match served.node.get() {
+        Some(node) => node.violations(&topic).await,
+        None => Err(Unanswered::NotReady),
+    })
 }
 
 pub async fn group(

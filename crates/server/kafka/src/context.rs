@@ -199,6 +199,8 @@ pub(crate) struct Client {
     pub peer_state: Peer,
     pub response_memory: Lease,
     pub refused_batches: Mutex<RefusedBatches>,
+    /// As of the latest Produce request.
+    pub sender: Mutex<Option<Arc<klamm_broker::api::Sender>>>,
     /// Tells offset resets from the commits of consumers.
     pub group_activity: Mutex<Activity>,
     /// Set by the first request that arrives while the cluster has quotas.

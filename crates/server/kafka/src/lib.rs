@@ -27,6 +27,7 @@ mod passwords;
 mod prompts;
 mod quotas;
 mod refused_batches;
+mod sender;
 mod session;
 mod settings;
 mod share_sessions;

@@ -41,6 +41,7 @@ mod start_error;
 mod status;
 mod storage_metrics;
 mod suspects;
+pub mod violations;
 pub mod why;
 
 use std::sync::Arc;

@@ -158,6 +158,7 @@ impl Node {
         families.extend(found.iter().flat_map(room));
         if let Some(broker) = &self.broker {
             families.push(gauge(&FENCED, u64::from(!image.is_alive(self.id))));
+            families.extend(broker.partitions.validation().violations.family(&image));
             families.extend(storage_metrics::of_broker(&image, self.id, &broker.partitions));
             let asked = tokio::time::timeout(ANSWER_MAX, broker.partitions.statuses());
             if let Ok(statuses) = asked.await {

@@ -12,7 +12,8 @@ use klamm_metadata_records::{id_bytes, uuid};
 use klamm_proto::metrics::v1::metrics_client::MetricsClient;
 use klamm_proto::metrics::v1::metrics_server::{Metrics, MetricsServer};
 use klamm_proto::metrics::v1::{
-    HighWatermarksReply, HighWatermarksRequest, PartitionHighWatermark, ReadReply, ReadRequest,
+    HighWatermarksReply, HighWatermarksRequest, PartitionHighWatermark, ReadReply, ReadRequest, ViolationsReply,
+    ViolationsRequest,
 };
 use klamm_types::{NodeId, TopicId, TopicPartition};
 use tokio::time::timeout;
@@ -70,6 +71,16 @@ impl Metrics for MetricsService {
         Ok(Response::new(ReadReply { text }))
     }
 
+    async fn violations(&self, request: Request<ViolationsRequest>) -> Result<Response<ViolationsReply>, Status> {
+        let topic = uuid("topic_id", &request.get_ref().topic_id)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let reply = self
+            .partitions
+            .as_ref()
+            .map(|partitions| partitions.validation().violations.of(TopicId(topic)));
+        Ok(Response::new(reply.unwrap_or_default()))
+    }
+
     async fn high_watermarks(
         &self,
         request: Request<HighWatermarksRequest>,
@@ -123,6 +134,26 @@ impl Node {
             Some((topic_partition(topic, end.partition), end.log_start_offset..end.offset))
         };
         reply.ok()?.into_inner().partitions.into_iter().map(read).collect()
+    }
+
+    /// `None` if the broker is fenced or does not answer.
+    pub(super) async fn violations_at(&self, node: NodeId, topic: TopicId) -> Option<ViolationsReply> {
+        if node == self.id {
+            return Some(self.validation()?.violations.of(topic));
+        }
+        let image = self.image();
+        let broker = image.broker(node).filter(|_| image.is_alive(node))?;
+        let mut client = MetricsClient::new(self.inside.dialer.lazy(node, &broker.grpc_address).ok()?);
+        let request = ViolationsRequest {
+            topic_id: id_bytes(topic.as_bytes()),
+        };
+        Some(
+            timeout(ANSWER_MAX, client.violations(request))
+                .await
+                .ok()?
+                .ok()?
+                .into_inner(),
+        )
     }
 
     /// What a broker shares with [`Node::share_metrics`].

@@ -12,10 +12,13 @@ mod permits;
 mod record;
 mod registry;
 mod routes;
+mod snapshot;
 mod state;
 mod subject;
+mod writing;
 
 pub use error::RegistryError;
 pub use permits::Permits;
 pub use registry::Registry;
 pub use routes::routes;
+pub use writing::{Selector, WriterSchema};

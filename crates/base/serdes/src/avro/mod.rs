@@ -3,13 +3,14 @@
 
 mod check;
 mod compare;
+mod input;
 mod logical;
 mod parse;
 mod print;
 mod read;
 #[cfg(test)]
 mod tests;
-mod trouble;
+mod validate;
 mod write;
 
 use std::collections::HashSet;
@@ -18,7 +19,7 @@ use std::ops::Index;
 use indexmap::{IndexMap, IndexSet};
 
 use crate::json::{Object, Value};
-use crate::{PayloadError, Reference, SchemaError};
+use crate::{Meter, PayloadError, Reference, SchemaError};
 use logical::Logical;
 
 /// How deep types, or the values of a payload, may be nested.
@@ -64,6 +65,18 @@ impl AvroSchema {
     pub fn from_json(&self, json: &str) -> Result<Vec<u8>, PayloadError> {
         write::write(&self.types, json)
     }
+
+    pub fn from_standard_json(&self, json: &str, bytes_max: usize) -> Result<Vec<u8>, PayloadError> {
+        write::write_standard(&self.types, json, bytes_max)
+    }
+
+    pub fn validate_payload(&self, payload: &[u8], meter: &Meter<'_>) -> Result<(), PayloadError> {
+        Ok(validate::validate(&self.types, payload, meter)?)
+    }
+
+    pub fn record_name(&self) -> Option<String> {
+        Some(self.types[self.types.root].kind.named()?.name.full())
+    }
 }
 
 #[derive(Debug)]
@@ -74,6 +87,13 @@ struct Types {
     referred: HashSet<String>,
     /// The types before this index are primitives or come from references.
     first_own: usize,
+}
+
+impl Types {
+    /// For the schema `"bytes"`, Confluent's serialisers write the bytes without their length.
+    fn is_raw_bytes(&self) -> bool {
+        matches!(self[self.root].kind, Kind::Bytes)
+    }
 }
 
 impl Index<TypeId> for Types {

@@ -3,12 +3,13 @@
 
 use std::fmt::Write;
 
+use super::input::Input;
 use super::logical::{Logical, show_decimal};
-use super::trouble::Trouble;
 use super::{DEPTH_MAX, Kind, Type, TypeId, Types};
+use crate::PayloadError;
 use crate::json::write_string;
 use crate::prefix::uuid_text;
-use crate::{PayloadError, varint};
+use crate::trouble::Trouble;
 
 /// A few bytes may stand for arrays of any length, if their items need none.
 const JSON_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 64 << 20 };
@@ -20,31 +21,25 @@ pub fn read(types: &Types, payload: &[u8]) -> Result<String, PayloadError> {
     let allowance = payload.len().saturating_mul(JSON_BYTES_PER_PAYLOAD_BYTE);
     let mut reader = Reader {
         types,
-        payload,
+        input: Input { payload },
         out: String::with_capacity(payload.len() * 2),
         out_bytes_max: allowance.saturating_add(JSON_BYTES_BASE),
         depth: 0,
     };
     reader.value(types.root)?;
-    if !reader.payload.is_empty() {
-        let left = reader.payload.len();
-        return Err(PayloadError::new(format!(
-            "the payload is longer than its value (extra bytes: {left}), so it was written with another schema"
-        )));
-    }
+    reader.input.finish()?;
     Ok(reader.out)
 }
 
 struct Reader<'a> {
     types: &'a Types,
-    /// What is left of it.
-    payload: &'a [u8],
+    input: Input<'a>,
     out: String,
     out_bytes_max: usize,
     depth: usize,
 }
 
-impl<'a> Reader<'a> {
+impl Reader<'_> {
     fn value(&mut self, id: TypeId) -> Result<(), Trouble> {
         if self.depth > DEPTH_MAX {
             return Err(Trouble::new(format!(
@@ -78,9 +73,7 @@ impl<'a> Reader<'a> {
                 self.out.push('}');
             }
             Kind::Union(union) => {
-                let index = self.long()?;
-                let branch = usize::try_from(index).ok().and_then(|index| union.branches.get(index));
-                let branch = *branch.ok_or_else(|| Trouble::new(format!("the union has no branch number {index}")))?;
+                let branch = self.input.branch(union)?;
                 if union.plain || matches!(types[branch].kind, Kind::Null) {
                     self.value(branch)?;
                 } else {
@@ -100,48 +93,37 @@ impl<'a> Reader<'a> {
     fn simple(&mut self, found: &Type) -> Result<(), Trouble> {
         match &found.kind {
             Kind::Boolean => {
-                let text = match self.take(1)? {
-                    [0] => "false",
-                    [1] => "true",
-                    _ => return Err(Trouble::new("a boolean is neither 0 nor 1")),
-                };
+                let text = if self.input.boolean()? { "true" } else { "false" };
                 self.out.push_str(text);
             }
             Kind::Int | Kind::Long => {
-                let number = self.long()?;
-                if matches!(found.kind, Kind::Int) && i32::try_from(number).is_err() {
-                    return Err(Trouble::new(format!("{number} is too large for an int")));
-                }
+                let number = match found.kind {
+                    Kind::Int => self.input.int()?,
+                    _ => self.input.long()?,
+                };
                 self.number(number, found.logical);
             }
             Kind::Float => {
-                let number = f32::from_le_bytes(self.array()?);
+                let number = f32::from_le_bytes(self.input.array()?);
                 self.fraction(f64::from(number), format_args!("{number:?}"));
             }
             Kind::Double => {
-                let number = f64::from_le_bytes(self.array()?);
+                let number = f64::from_le_bytes(self.input.array()?);
                 self.fraction(number, format_args!("{number:?}"));
             }
             Kind::Bytes => {
-                let bytes = self.bytes()?;
+                let bytes = self.input.bytes()?;
                 self.binary(bytes, found.logical);
             }
             Kind::Fixed(fixed) => {
-                let bytes = self.take(fixed.size)?;
+                let bytes = self.input.take(fixed.size)?;
                 self.binary(bytes, found.logical);
             }
             Kind::String => {
-                let text = String::from_utf8_lossy(self.bytes()?);
+                let text = String::from_utf8_lossy(self.input.bytes()?);
                 write_string(&text, &mut self.out);
             }
-            Kind::Enum(symbols) => {
-                let index = self.long()?;
-                let symbol = usize::try_from(index)
-                    .ok()
-                    .and_then(|index| symbols.symbols.get_index(index));
-                let symbol = symbol.ok_or_else(|| Trouble::new(format!("the enum has no symbol number {index}")))?;
-                write_string(symbol, &mut self.out);
-            }
+            Kind::Enum(symbols) => write_string(self.input.symbol(symbols)?, &mut self.out),
             _ => self.out.push_str("null"),
         }
         Ok(())
@@ -158,7 +140,7 @@ impl<'a> Reader<'a> {
 
     fn entries(&mut self, values: TypeId) -> Result<(), Trouble> {
         self.blocks(['{', '}'], |reader, index| {
-            let name = String::from_utf8_lossy(reader.bytes()?);
+            let name = String::from_utf8_lossy(reader.input.bytes()?);
             reader.name(index, &name);
             reader.value(values).map_err(|trouble| trouble.in_field(&name))
         })
@@ -174,12 +156,12 @@ impl<'a> Reader<'a> {
         let mut index = 0;
         self.out.push(open);
         loop {
-            let count = self.long()?;
+            let count = self.input.long()?;
             if count == 0 {
                 break;
             }
             if count < 0 {
-                self.long()?;
+                self.input.long()?;
             }
             for _ in 0..count.unsigned_abs() {
                 read(self, index)?;
@@ -236,37 +218,4 @@ impl<'a> Reader<'a> {
     fn write(&mut self, text: std::fmt::Arguments<'_>) {
         let _ = self.out.write_fmt(text);
     }
-
-    fn long(&mut self) -> Result<i64, Trouble> {
-        let left = self.payload.len();
-        varint::read(&mut self.payload).map_err(|_| match left < varint::BYTES_MAX {
-            true => too_short(1, 0),
-            false => Trouble::new("a number has more than 10 bytes"),
-        })
-    }
-
-    fn bytes(&mut self) -> Result<&'a [u8], Trouble> {
-        let length = self.long()?;
-        let length = usize::try_from(length).map_err(|_| Trouble::new(format!("the length {length} is impossible")))?;
-        self.take(length)
-    }
-
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Trouble> {
-        let mut array = [0; N];
-        array.copy_from_slice(self.take(N)?);
-        Ok(array)
-    }
-
-    fn take(&mut self, length: usize) -> Result<&'a [u8], Trouble> {
-        let parts = self.payload.split_at_checked(length);
-        let (taken, rest) = parts.ok_or_else(|| too_short(length, self.payload.len()))?;
-        self.payload = rest;
-        Ok(taken)
-    }
-}
-
-fn too_short(length: usize, left: usize) -> Trouble {
-    Trouble::new(format!(
-        "the payload is truncated (bytes needed: {length}, remaining: {left})"
-    ))
 }

@@ -2,9 +2,9 @@
 //! may be left out.
 
 use super::logical::{Logical, read_decimal};
-use super::trouble::Trouble;
 use super::{DEPTH_MAX, Field, Fixed, Kind, Record, Type, TypeId, Types, Union};
 use crate::json::{self, Dialect, Value, quoted};
+use crate::trouble::Trouble;
 use crate::{PayloadError, varint};
 
 /// Defaults stand for many values, and each branch of a union is tried.
@@ -12,15 +12,32 @@ const STEPS_MAX: usize = 3_000_000;
 const PAYLOAD_BYTES_MAX: usize = 64 << 20;
 
 pub fn write(types: &Types, json: &str) -> Result<Vec<u8>, PayloadError> {
-    let value = json::parse(json, Dialect::Json).map_err(|error| PayloadError::new(error.to_string()))?;
+    encode(types, &parse(json)?, false, PAYLOAD_BYTES_MAX)
+}
+
+/// Reads the JSON encoding of Avro's specification: unions name their branch, and logical types have no text form.
+pub fn write_standard(types: &Types, json: &str, bytes_max: usize) -> Result<Vec<u8>, PayloadError> {
+    match types.is_raw_bytes() {
+        true => Ok(binary(None, &parse(json)?)?),
+        false => encode(types, &parse(json)?, true, bytes_max),
+    }
+}
+
+fn parse(json: &str) -> Result<Value, PayloadError> {
+    json::parse(json, Dialect::Json).map_err(|error| PayloadError::new(error.to_string()))
+}
+
+fn encode(types: &Types, value: &Value, is_standard: bool, bytes_max: usize) -> Result<Vec<u8>, PayloadError> {
     let mut writer = Writer {
         types,
         out: Vec::new(),
         steps: 0,
         depth: 0,
         in_default: false,
+        is_standard,
+        bytes_max,
     };
-    writer.value(types.root, &value)?;
+    writer.value(types.root, value)?;
     Ok(writer.out)
 }
 
@@ -31,12 +48,14 @@ struct Writer<'a> {
     depth: usize,
     /// Defaults in schemas are written in Avro's own way: decimals as bytes, unions without a name.
     in_default: bool,
+    is_standard: bool,
+    bytes_max: usize,
 }
 
 impl Writer<'_> {
     fn value(&mut self, id: TypeId, json: &Value) -> Result<(), Trouble> {
         self.steps += 1;
-        if self.depth > DEPTH_MAX || self.steps > STEPS_MAX || self.out.len() > PAYLOAD_BYTES_MAX {
+        if self.depth > DEPTH_MAX || self.steps > STEPS_MAX || self.out.len() > self.bytes_max {
             return Err(Trouble::new("this would be too large or too deeply nested"));
         }
         self.depth += 1;
@@ -47,7 +66,9 @@ impl Writer<'_> {
     }
 
     fn any(&mut self, found: &Type, json: &Value) -> Result<(), Trouble> {
+        let logical = found.logical.filter(|_| !self.in_default && !self.is_standard);
         match (&found.kind, json) {
+            (Kind::Int | Kind::Long, Value::String(_)) if self.is_standard => return Err(expected(&found.kind, json)),
             (Kind::Null, Value::Null) => {}
             (Kind::Boolean, Value::Bool(value)) => self.out.push(u8::from(*value)),
             (Kind::Int, _) => {
@@ -64,11 +85,11 @@ impl Writer<'_> {
             (Kind::Float, _) => self.out.extend((fraction(json)? as f32).to_le_bytes()),
             (Kind::Double, _) => self.out.extend(fraction(json)?.to_le_bytes()),
             (Kind::Bytes, _) => {
-                let bytes = binary(found.logical.filter(|_| !self.in_default), json)?;
+                let bytes = binary(logical, json)?;
                 self.bytes(&bytes);
             }
             (Kind::Fixed(fixed), _) => {
-                let bytes = fixed_bytes(fixed, found.logical.filter(|_| !self.in_default), json)?;
+                let bytes = fixed_bytes(fixed, logical, json)?;
                 self.out.extend(bytes);
             }
             (Kind::String, Value::String(text)) => self.bytes(text.as_bytes()),
@@ -139,7 +160,10 @@ impl Writer<'_> {
         };
         // A payload in JSON names the branch only if the value alone could belong to several.
         match named {
-            Some((index, value)) if !union.plain => self.branch(union, index, value),
+            Some((index, value)) if !union.plain || self.is_standard => self.branch(union, index, value),
+            None if self.is_standard && !self.in_default && *json != Value::Null => Err(Trouble::new(
+                r#"the value of a union must name one of its branches, as in {"string": "text"}"#,
+            )),
             Some((index, value)) => self.bare(union, json).or_else(|_| self.branch(union, index, value)),
             None => self.bare(union, json),
         }

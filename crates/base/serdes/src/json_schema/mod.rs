@@ -15,13 +15,14 @@ use std::ops::Index;
 use indexmap::IndexMap;
 use serde::de::IgnoredAny;
 
-use crate::json::{self, Dialect, Order};
+use crate::json::{self, Dialect, Order, Value};
 use crate::{CompatibilityPolicy, PayloadError, Reference, SchemaError};
 
 #[derive(Debug)]
 pub struct JsonSchema {
     nodes: Nodes,
     text: String,
+    pub title: Option<String>,
 }
 
 impl JsonSchema {
@@ -33,8 +34,13 @@ impl JsonSchema {
             documents.push((reference.name.as_str(), read(&reference.text)?));
         }
         let nodes = parse::parse(&value, &documents)?;
+        let title = match &value {
+            Value::Object(object) => object.get("title").and_then(Value::as_str),
+            _ => None,
+        };
         Ok(JsonSchema {
             nodes,
+            title: title.map(str::to_owned),
             text: value.to_text(Order::Kept),
         })
     }

@@ -19,15 +19,17 @@ mod source;
 #[cfg(test)]
 mod tests;
 mod to_json;
+mod validate;
 mod wire;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost_types::FileDescriptorProto;
 
-use crate::{PayloadError, Reference, SchemaError};
+use crate::{Meter, PayloadError, Reference, SchemaError};
 use link::{Linked, link};
 use print::{Order, print};
+pub use validate::split_indexes;
 
 #[derive(Debug)]
 pub struct ProtobufSchema {
@@ -86,6 +88,20 @@ impl ProtobufSchema {
 
     pub fn to_json(&self, payload: &[u8]) -> Result<String, PayloadError> {
         to_json::to_json(&self.linked.file, payload)
+    }
+
+    pub fn record_name(&self, indexes: &[u8]) -> Option<String> {
+        Some(
+            validate::message_type(&self.linked.file, indexes)
+                .ok()?
+                .full_name()
+                .to_owned(),
+        )
+    }
+
+    pub fn validate_payload(&self, indexes: &[u8], payload: &[u8], meter: &Meter<'_>) -> Result<(), PayloadError> {
+        let message_type = validate::message_type(&self.linked.file, indexes)?;
+        Ok(validate::message(&message_type, payload, meter, 0)?)
     }
 
     pub fn from_json(&self, json: &str) -> Result<Vec<u8>, PayloadError> {

@@ -61,6 +61,7 @@ impl Image {
         let resource = Resource::Topic(topic.into());
         TOPIC_SETTINGS
             .iter()
+            .filter(|setting| self.describes(&resource, setting.name))
             .map(|setting| {
                 let mut synonyms = Vec::new();
                 if let Some(value) = self.config(&resource, setting.name) {

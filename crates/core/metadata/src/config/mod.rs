@@ -20,6 +20,7 @@ mod table;
 mod tests;
 mod tiers;
 mod tuning_table;
+pub(crate) mod validation;
 
 pub use backoff::ReleaseBackoff;
 pub(crate) use broker_table::CONSUMER_ASSIGNMENT_INTERVAL;
@@ -40,3 +41,4 @@ pub use table::{Bounds, ClusterSetting, Kind, LOG_LEVELS, TOPIC_SETTINGS, TopicS
 pub use table::{cluster_names, cluster_setting, topic_setting};
 pub use tiers::{BACKUP_ENABLE, BACKUP_MAX_LOSS, BACKUP_RETENTION, BackupConfig, REMOTE_STORAGE_ENABLE, TierConfig};
 pub use tuning_table::{TUNING_SETTINGS, reason_for_no_effect};
+pub use validation::{RecordPart, SubjectStrategy, ValidationConfig, is_validation_setting};

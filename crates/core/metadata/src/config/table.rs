@@ -4,6 +4,7 @@
 //! are declared in one place.
 
 use super::cluster_table::CLUSTER_SETTINGS;
+use super::validation::{self, DEFAULT_STRATEGY, STRATEGIES};
 
 /// The type of a setting's value, in Kafka's terms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +118,10 @@ const fn setting(name: &'static str, kind: Kind, default: &'static str, bounds: 
     }
 }
 
+const fn strategy(name: &'static str) -> TopicSetting {
+    setting(name, Kind::String, DEFAULT_STRATEGY, Bounds::OneOf(STRATEGIES))
+}
+
 impl TopicSetting {
     const fn cluster(mut self, name: &'static str) -> TopicSetting {
         self.cluster_name = Some(name);
@@ -168,6 +173,12 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
     setting("compression.zstd.level", Kind::Int, "3", Bounds::Range(-131_072, 22))
         .cluster("compression.zstd.level")
         .doc("The compression level when compression.type is zstd."),
+    setting(validation::KEY[0], Kind::Boolean, "false", Bounds::Any)
+        .doc("Whether each key must carry the id of a schema that is registered under the expected subject."),
+    strategy(validation::KEY_STRATEGY[0]).doc("How schema validation derives the expected subject of a key."),
+    setting(validation::VALUE[0], Kind::Boolean, "false", Bounds::Any)
+        .doc("Whether each value must carry the id of a schema that is registered under the expected subject."),
+    strategy(validation::VALUE_STRATEGY[0]).doc("How schema validation derives the expected subject of a value."),
     setting("delete.retention.ms", Kind::Long, "86400000", NON_NEGATIVE)
         .cluster("log.cleaner.delete.retention.ms")
         .doc("How long compaction keeps tombstones. Accepted without effect on topics that are not compacted."),
@@ -209,6 +220,12 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
         "When a write is acknowledged. With fsync, every in-sync replica has flushed it to disk. With \
          replicated, every in-sync replica has written it to its file, which survives process crashes but not \
          the failure of all machines at once.",
+    ),
+    setting(validation::MODE, Kind::String, "enforce", Bounds::OneOf(&["enforce", "report"]))
+        .doc("With enforce, schema validation refuses invalid batches. With report, it only counts violations."),
+    setting(validation::PAYLOAD, Kind::Boolean, "false", Bounds::Any).doc(
+        "Whether schema validation also checks each payload against its schema. Needs \
+         confluent.key.schema.validation or confluent.value.schema.validation.",
     ),
     setting(
         "leader.replication.throttled.replicas",
@@ -269,6 +286,12 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
     setting("preallocate", Kind::Boolean, "false", Bounds::Any)
         .cluster("log.preallocate")
         .doc("Whether to preallocate segment files. Accepted without effect, because files grow as they are written."),
+    setting(validation::KEY[1], Kind::Boolean, "false", Bounds::Any)
+        .doc("Another name for confluent.key.schema.validation."),
+    strategy(validation::KEY_STRATEGY[1]).doc("Another name for confluent.key.subject.name.strategy."),
+    setting(validation::VALUE[1], Kind::Boolean, "false", Bounds::Any)
+        .doc("Another name for confluent.value.schema.validation."),
+    strategy(validation::VALUE_STRATEGY[1]).doc("Another name for confluent.value.subject.name.strategy."),
     setting("remote.copy.lag.bytes", Kind::Long, "-1", MINUS_ONE_UP)
         .cluster("log.remote.copy.lag.bytes")
         .doc("A record's upload waits for remote.copy.lag.ms, or until this many newer bytes follow. -1 means the local limit."),

@@ -131,7 +131,8 @@ fn what_kafka_takes_is_taken() {
     let ours = TOPIC_SETTINGS.iter().map(|setting| setting.name);
     assert_eq!(
         names,
-        ours.filter(|name| !name.starts_with("klamm.")).collect::<Vec<_>>()
+        ours.filter(|name| !name.starts_with("klamm.") && !super::is_validation_setting(name))
+            .collect::<Vec<_>>()
     );
     for (name, value) in TAKEN_BY_KAFKA {
         assert_eq!(check_topic_setting(name, value).as_deref(), Ok(*value), "{name}");

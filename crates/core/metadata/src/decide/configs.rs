@@ -295,9 +295,15 @@ fn check_together(
     }
     check(&settings).map_err(invalid_config)?;
     match resource {
-        Resource::Topic(topic) => image.check_tier_settings(topic, &settings).map_err(invalid_text),
+        Resource::Topic(topic) => check_fits_topic(image, topic, &settings),
         _ => Ok(()),
     }
+}
+
+/// The checks that depend on the topic as well as on its settings.
+pub(super) fn check_fits_topic(image: &Image, topic: &str, settings: &BTreeMap<String, String>) -> Result<(), Refusal> {
+    crate::config::validation::check_validation_settings(topic, settings).map_err(invalid_text)?;
+    image.check_tier_settings(topic, settings).map_err(invalid_text)
 }
 
 fn check_defaults(image: &Image, changes: &BTreeMap<String, Option<String>>) -> Result<(), String> {

@@ -194,8 +194,7 @@ fn read_settings(overlay: &Overlay, asked: &CreatableTopic) -> Result<BTreeMap<S
         settings.insert(name.clone(), stored);
     }
     check_topic_settings(&settings).map_err(invalid)?;
-    let tiers = overlay.image().check_tier_settings(&asked.name, &settings);
-    tiers.map_err(super::configs::invalid_text)?;
+    super::configs::check_fits_topic(overlay.image(), &asked.name, &settings)?;
     Ok(settings)
 }
 

@@ -22,6 +22,8 @@ use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::metadata as schema;
 use klamm_types::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicPartition};
 
+use crate::config::validation;
+
 pub use pattern::{PATTERN_BYTES_MAX, PatternError, TopicPattern};
 pub use rules::{COPIED_RULES_MAX, CopiedRules, room_for_copied_rules};
 pub use schema::{
@@ -65,6 +67,16 @@ pub const COPIED_SETTINGS: &[&str] = &[
     "retention.ms",
     "segment.bytes",
     "segment.ms",
+    validation::KEY[0],
+    validation::KEY[1],
+    validation::KEY_STRATEGY[0],
+    validation::KEY_STRATEGY[1],
+    validation::VALUE[0],
+    validation::VALUE[1],
+    validation::VALUE_STRATEGY[0],
+    validation::VALUE_STRATEGY[1],
+    validation::MODE,
+    validation::PAYLOAD,
 ];
 
 /// The settings that the copy of a tiered topic takes from its source once, when it is created.

@@ -6,6 +6,7 @@
 //! sent what its credit allows, and the wanted ISR has been requested.
 
 mod deletions;
+mod invalid;
 mod isolation;
 mod isr;
 mod mirroring;
@@ -67,6 +68,7 @@ pub(crate) struct Leader {
     window: Window,
     pub waiting: Waiting,
     verifications: Verifications,
+    invalid: invalid::InvalidTransactions,
     deletions: Vec<Deletion>,
     source_start: SourceStart,
     /// The transactions that the tier shows to have ended, and whose markers the log has lost.
@@ -105,6 +107,7 @@ impl Leader {
             window: Window::default(),
             waiting: Waiting::default(),
             verifications: Verifications::default(),
+            invalid: Default::default(),
             deletions: Vec::new(),
             source_start: SourceStart::default(),
             outcomes,

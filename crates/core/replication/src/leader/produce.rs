@@ -31,6 +31,11 @@ impl Leader {
         }
         let deadline = ctx.now.moment + produce.timeout;
         match self.verdict(ctx, &produce) {
+            Verdict::Refuse(ErrorCode::InvalidRecord) if matches!(produce.origin, Origin::Transaction(_)) => {
+                self.invalid.refused(produce.batch.header());
+                self.refuse(ctx, &produce, ErrorCode::InvalidRecord);
+            }
+            Verdict::Refuse(code) if produce.refusal == Some(code) => self.refuse(ctx, &produce, code),
             Verdict::Refuse(code) => {
                 let result = Err(refusal(code, ctx.log.log_start));
                 ctx.effects.push(Effect::CompleteProduce {
@@ -126,13 +131,17 @@ impl Leader {
                 };
             }
         };
-        let verdict = producers.check(header);
+        let mut verdict = producers.check(header);
         let unknown = header.has_producer_id() && known.is_none();
         let out_of_order = begins_late || ctx.refused.follows_refused(header, ctx.now.moment);
-        if verdict == Verdict::Append && unknown && out_of_order {
-            return Verdict::Refuse(ErrorCode::OutOfOrderSequenceNumber);
+        let gap = Verdict::Refuse(ErrorCode::OutOfOrderSequenceNumber);
+        if verdict == gap || (verdict == Verdict::Append && unknown && out_of_order) {
+            verdict = self.invalid.after_gap(header);
         }
-        verdict
+        match produce.refusal {
+            Some(code) if verdict == Verdict::Append => Verdict::Refuse(code),
+            _ => verdict,
+        }
     }
 
     fn accept(&mut self, ctx: &mut Context<'_>, produce: Produce) -> (RequestId, Produced) {
@@ -150,6 +159,7 @@ impl Leader {
         let now = (ctx.now.moment, ctx.now.wall);
         if batch.header().has_producer_id() {
             ctx.refused.forget(batch.header().producer_id);
+            self.invalid.appended(batch.header());
         }
         ctx.log.append(vec![batch], now, ctx.effects);
         if produce.origin.coordinator_epoch().is_some() {

@@ -136,7 +136,9 @@ impl SourceTopic {
     /// The copy in an attached bucket, which has the settings of an ordinary mirror.
     pub fn attached(&self, target: &Image) -> Shape {
         let name = &self.listed.name;
-        let selection = settings::select(&self.settings).with_tier(&self.settings, target, name);
+        let selection = settings::select(&self.settings)
+            .within_level(target)
+            .with_tier(&self.settings, target, name);
         let omitted = selection.omitted.into_iter();
         let omitted = omitted.map(|(setting, reason)| Kind::Setting.omit(format!("{setting} of {name}"), reason));
         let untiered = self.untiered(target).map(|reason| Kind::Topic.warn(name, reason));

@@ -264,6 +264,7 @@ pub(super) async fn append(inner: &Inner, partition: TopicPartition, records: By
         acks: Acks::All,
         timeout: WRITE_TIMEOUT,
         transaction: None,
+        sender: None,
     };
     let appended = tokio::time::timeout(WRITE_TIMEOUT, async {
         inner.partitions.wait_until_taken_up(partition).await;

@@ -264,6 +264,7 @@ async fn write_records(source: &Source, records: &[KeyValue]) -> Option<()> {
         acks: Acks::All,
         timeout: APPEND_TIMEOUT,
         transaction: None,
+        sender: None,
     };
     let ticket = source
         .partitions

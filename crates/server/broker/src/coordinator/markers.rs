@@ -246,6 +246,7 @@ async fn append(inner: &Inner, marker: Marker, generation: Generation, partition
         acks: Acks::All,
         timeout: MARKER_TIMEOUT,
         transaction: None,
+        sender: None,
     };
     let generation = match generation {
         Generation::First => klamm_replication::Generation::First,

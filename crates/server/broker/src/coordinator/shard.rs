@@ -302,6 +302,7 @@ impl<K: Kind> Served<'_, K> {
             acks: Acks::All,
             timeout: COMMIT_PATIENCE,
             transaction: None,
+            sender: None,
         };
         let partitions = &self.source.partitions;
         let mut ticket = partitions

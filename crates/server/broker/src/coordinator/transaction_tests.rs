@@ -196,6 +196,7 @@ impl Bench {
                 transactional_id: "tx".into(),
                 generation,
             }),
+            sender: None,
         };
         let ticket = self.cluster.node(leader).partitions.produce(request).await;
         ticket.wait().await.map(drop).map_err(|refused| refused.error)

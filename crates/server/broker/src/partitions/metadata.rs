@@ -129,6 +129,7 @@ fn refresh_settings(shared: &Shared, image: &Image, changes: &Changes) {
     let mut settings = shared.hosting.settings.write();
     for topic in &changes.deleted {
         settings.remove(topic);
+        shared.validation.violations.forget(*topic);
     }
     settings.extend(fresh);
 }

@@ -50,6 +50,7 @@ use crate::api::PartitionRole;
 use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::replica_streams::{Identity, ReplicaService};
+use crate::validation::Validation;
 use state::command::{Command, applying};
 use state::health::{Health, Patience};
 use state::workers::Pulse;
@@ -251,6 +252,10 @@ impl Partitions {
         while self.shared.metrics.journals.get() < self.shared.workers.inboxes().len() as u64 {
             tokio::task::yield_now().await;
         }
+    }
+
+    pub fn validation(&self) -> &Arc<Validation> {
+        &self.shared.validation
     }
 
     pub fn metrics(&self) -> &Metrics {

@@ -133,6 +133,7 @@ fn make_shared(
         hosting: Hosting::new(roster),
         workers: Workers::new(&config, healths),
         checks: Checks::start(workers).map_err(StartError::Threads)?,
+        validation: Arc::default(),
         streams: Streams {
             identity: RwLock::default(),
             followers: Followers::default(),

@@ -33,6 +33,7 @@ const SECTIONS: readonly (readonly [string, RegExp])[] = [
   ["Transactions", /^transaction/],
   ["Replication", /replica|insync|leader|durability/],
   ["Messages", /^(log\.)?(max\.)?message\.|compression/],
+  ["Schema validation", /^(confluent|redpanda)\.(key|value)\.|^klamm\.schema\.validation\./],
   ["Compaction", /compaction|cleaner|cleanable|^delete\.retention/],
   ["Storage", /segment|index|flush|roll|preallocate|disk|dirs?$|^file\./],
   ["Dead letters", /deadletter/],

@@ -4,6 +4,7 @@
 
 mod console;
 mod mirror;
+mod produce;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -143,6 +144,7 @@ async fn each_route_is_answered_to_whom_it_may_be() {
         ("/why/topic?topic=absent", [401, 403, 403, 403, 404]),
         ("/why/group?group=readers", [401, 403, 200, 403, 200]),
         ("/why/group?group=others", [401, 403, 403, 403, 200]),
+        ("/why/violations?topic=orders", [401, 403, 403, 403, 200]),
         ("/metadata/backup", [401, 403, 403, 200, 200]),
         ("/absent", [401, 403, 404, 404, 404]),
     ] {

@@ -87,6 +87,7 @@ pub(crate) async fn start(client: Arc<Client>, mut request: Request) -> Result<S
         refused: refused_as_a_whole(&produce, &access),
         has_transactions: image.has_transactions(),
         writes_internal: request.client_id() == Some(INTERNAL_WRITER),
+        sender: client.sender(request.client_id().unwrap_or_default()),
     };
     let last = last_entries(&produce.topic_data);
     let mut topics = Vec::with_capacity(produce.topic_data.len());
@@ -167,6 +168,7 @@ struct Rules {
     refused: Option<PartitionError>,
     has_transactions: bool,
     writes_internal: bool,
+    sender: Arc<api::Sender>,
 }
 
 /// Transactional batches need a transactional id that the client may use, and one producer. Otherwise nothing of the
@@ -248,6 +250,7 @@ fn start_partition(
                 acks,
                 timeout: rules.timeout,
                 transaction: rules.transaction.clone(),
+                sender: Some(Arc::clone(&rules.sender)),
             };
             batches.push(batch);
         }
@@ -461,12 +464,12 @@ fn acknowledged(index: i32, produced: &Produced) -> PartitionProduceResponse<'st
 }
 
 /// Names as many bad records as the response still has room for, and always the first one of a batch.
-fn record_errors(error: &PartitionError, left: &mut usize) -> Vec<BatchIndexAndErrorMessage<'static>> {
+fn record_errors<'e>(error: &'e PartitionError, left: &mut usize) -> Vec<BatchIndexAndErrorMessage<'e>> {
     let named = error.record_errors.iter().take((*left).max(1));
     *left = left.saturating_sub(named.len());
     let named = named.map(|bad| BatchIndexAndErrorMessage {
         batch_index: bad.index,
-        batch_index_error_message: Some(bad.fault.message()),
+        batch_index_error_message: Some(&bad.message),
     });
     named.collect()
 }

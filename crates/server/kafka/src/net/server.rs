@@ -343,6 +343,7 @@ impl Acceptor {
             peer_state: Peer::new(&self.shared.metadata().image()),
             response_memory: self.shared.responses.lease(),
             refused_batches: Default::default(),
+            sender: Default::default(),
             group_activity: Default::default(),
             share_connection: Default::default(),
             account: Default::default(),

@@ -204,10 +204,13 @@ async fn errors_carry_their_text_and_records() {
     let error = PartitionError {
         code: ErrorCode::InvalidTimestamp,
         message: Some("too late".to_owned()),
-        record_errors: vec![BadRecord {
-            index: 3,
-            fault: RecordFault::Timestamp,
-        }],
+        record_errors: vec![
+            BadRecord {
+                index: 3,
+                fault: RecordFault::Timestamp,
+            }
+            .into(),
+        ],
         leader: None,
     };
     front.fake.with(|state| state.errors.insert(partition(0), error));
@@ -420,7 +423,7 @@ async fn the_batches_of_a_request_share_the_limit_on_record_errors() {
     let front = front().await;
     let fault = RecordFault::KeyMissing;
     let error = PartitionError {
-        record_errors: (0..60_000).map(|index| BadRecord { index, fault }).collect(),
+        record_errors: (0..60_000).map(|index| BadRecord { index, fault }.into()).collect(),
         ..ErrorCode::InvalidRecord.into()
     };
     front.fake.with(|state| {

@@ -8,7 +8,7 @@ use klamm_client::IsolationLevel;
 use klamm_client::admin::Mirror;
 use klamm_metadata::Image;
 use klamm_metadata::mirror::{Link, Phase};
-use klamm_mirroring::omission::{left_behind, skipped, unrestored};
+use klamm_mirroring::omission::{Kind, Omission, left_behind, skipped, unrestored};
 use klamm_mirroring::topics::is_followed;
 use klamm_types::{NodeId, PartitionId, TopicPartition};
 use tokio::time::timeout;
@@ -24,10 +24,11 @@ pub(super) async fn of_cluster(links: &Links, link: &Link) -> MirrorStatus {
         .others(MirrorScope::AllBrokers)
         .into_iter()
         .map(|broker| ask(links, link, broker));
-    let (mut status, others, ends) = tokio::join!(
+    let (mut status, others, ends, unregistered) = tokio::join!(
         of_broker(links, link),
         join_all(others),
-        timeout(WAIT_MAX, source_ends(links, link))
+        timeout(WAIT_MAX, source_ends(links, link)),
+        missing_subjects(links, link)
     );
     let image = links.port.image();
     for other in others.into_iter().flatten() {
@@ -36,7 +37,7 @@ pub(super) async fn of_cluster(links: &Links, link: &Link) -> MirrorStatus {
     let topics = image.topics_of_mirror(&link.name);
     let failed = if link.restores() { unrestored } else { left_behind };
     let stored = topics.flat_map(|topic| failed(topic).into_iter().chain(skipped(&image, topic)));
-    let (not_copied, warnings) = listed(stored.collect());
+    let (not_copied, warnings) = listed(stored.chain(unregistered).collect());
     status.not_copied.extend(not_copied);
     status.warnings.extend(warnings);
     status.not_copied.sort_by_key(|item| !item.blocks_promotion);
@@ -50,6 +51,32 @@ pub(super) async fn of_cluster(links: &Links, link: &Link) -> MirrorStatus {
         }
     }
     status
+}
+
+/// Copies are not validated, so a missing subject shows only when producers move to this cluster.
+async fn missing_subjects(links: &Links, link: &Link) -> Vec<Omission> {
+    let image = links.port.image();
+    let mut topics = Vec::from_iter(image.validated_topics());
+    topics.retain(|(name, config)| {
+        !config.only_reports
+            && image
+                .mirrored_topic_by_name(name)
+                .is_some_and(|topic| topic.link == link.name)
+    });
+    let warning = |(topic, subject): (&str, String)| {
+        let reason = format!(
+            "schema validation will refuse every write, because this cluster's registry lacks the subject {subject}"
+        );
+        Kind::Topic.warn(topic, reason)
+    };
+    links
+        .port
+        .schemas()
+        .missing_subjects(&topics)
+        .await
+        .into_iter()
+        .map(warning)
+        .collect()
 }
 
 pub(super) async fn of_broker(links: &Links, link: &Link) -> MirrorStatus {

@@ -50,7 +50,9 @@ pub(super) async fn survey(source: &Peer, cluster: &Cluster, image: &Image, link
                 .unwrap_or(Err(ErrorCode::UnknownTopicOrPartition))
             {
                 Ok(described) => {
-                    let selection = settings::select(&described).with_tier(&described, image, name);
+                    let selection = settings::select(&described)
+                        .within_level(image)
+                        .with_tier(&described, image, name);
                     for (setting, reason) in selection.omitted {
                         omitted.push(Kind::Setting.omit(format!("{setting} of {name}"), reason));
                     }

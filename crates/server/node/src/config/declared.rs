@@ -15,7 +15,7 @@ use klamm_security::{PrincipalMapping, Secret};
 use super::address::{ControllerAddress, NamedAddress, Role, split_host_port};
 use super::initial::{ClusterDefault, InitialAcl, InitialTopic, InitialUser, Items};
 use super::listener::{HostLimit, ListenerOverrides};
-use super::security::{HttpConsole, ListenerProtocol, Principals, is_key_url};
+use super::security::{HttpConsole, HttpProduce, ListenerProtocol, Principals, is_key_url};
 use super::storage::Endpoint;
 use super::value::{Ratio, SECRET, SECRET_LIST, SEMICOLON_LIST, Value};
 
@@ -248,6 +248,8 @@ settings! {
     http_console: HttpConsole = HttpConsole::On, "", "on, read-only or off", |_| true;
     /// Whether the HTTP port serves the schema registry.
     http_schema_registry: bool = true, "", "true or false", |_| true;
+    /// Whether the HTTP port accepts records through the REST Proxy routes. With auto, it does only if http_console is on.
+    http_produce: HttpProduce = HttpProduce::Auto, "", "auto, on or off", |_| true;
     /// Additional host names for the HTTP port, such as a proxy's. To prevent DNS rebinding, the console is served only
     /// under known names.
     http_names: Vec<String> = Vec::new(), "", "text", |_| true;

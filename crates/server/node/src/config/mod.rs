@@ -23,4 +23,4 @@ pub use kafka::{Loaded, Sources};
 pub use klamm_kafka_settings::kafka_name;
 pub use listener::HostLimit;
 pub use load::{ConfigError, Source, example_file, load, read, separator};
-pub use security::{HttpConsole, ListenerProtocol, Principals};
+pub use security::{HttpConsole, HttpProduce, ListenerProtocol, Principals};

@@ -74,6 +74,18 @@ pub enum HttpConsole {
 
 words!(HttpConsole, "text": On = "on", ReadOnly = "read-only", Off = "off");
 
+/// Whether the HTTP port accepts records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum HttpProduce {
+    /// Only if the console can write records too.
+    #[default]
+    Auto,
+    On,
+    Off,
+}
+
+words!(HttpProduce, "text": Auto = "auto", On = "on", Off = "off");
+
 /// Principals. Their names may contain commas, so semicolons stand between them, as in Kafka.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Principals(pub Vec<Principal>);

@@ -32,6 +32,8 @@ pub struct Budgets {
     pub response_bytes: usize,
     /// Per HTTP route with large responses.
     pub http_response_bytes: usize,
+    /// For records that arrive over HTTP.
+    pub http_produce_bytes: usize,
     pub socket_bytes: usize,
     pub fetch_session_bytes: usize,
     /// Applies three times: to a leader's unsent batches, a follower's HTTP/2 windows, and its unwritten batches.
@@ -93,7 +95,8 @@ impl Budgets {
                 part(32 * data_threads * directories, 64),
             ),
             response_bytes: set_or(config.response_memory_bytes_max, part(8, 1280)),
-            http_response_bytes: part(16 * HTTP_ROUTES, 64),
+            http_response_bytes: part(32 * HTTP_ROUTES, 64),
+            http_produce_bytes: part(32, 256),
             socket_bytes,
             fetch_session_bytes: part(64, 64),
             replica_bytes: set_or(config.replica_queue_bytes_max, part(64, 512)),
@@ -139,13 +142,14 @@ impl Budgets {
         ]
     }
 
-    pub(super) fn memory(&self) -> [(&'static str, usize); 14] {
+    pub(super) fn memory(&self) -> [(&'static str, usize); 15] {
         let requests = self.request_bytes.max(self.largest_request_bytes);
         [
             ("requests", requests),
             ("request_entries", requests),
             ("responses", self.response_bytes),
             ("http_responses", HTTP_ROUTES * self.http_response_bytes),
+            ("http_produce", self.http_produce_bytes),
             ("sockets", self.socket_bytes),
             ("fetch_sessions", self.fetch_session_bytes),
             ("replication", self.replica_bytes.saturating_mul(3)),

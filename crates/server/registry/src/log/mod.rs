@@ -22,7 +22,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use klamm_client::{Client, Offset};
+use klamm_client::admin::{CreateMode, NewTopic};
+use klamm_client::{Client, ErrorCode, Offset};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -103,6 +104,26 @@ impl Log {
             let read = timeout(PATIENCE, self.read_to_end()).await;
             read.unwrap_or_else(|_| Err(unavailable("reading took too long")))
         })
+    }
+
+    /// Fails if an empty state may be wrong: a broker with stale metadata does not know a topic that was just created.
+    pub async fn confirm_empty(&self) -> Result<(), RegistryError> {
+        if self.reader.lock().await.has_topic() {
+            return Ok(());
+        }
+        // Unlike a description, a dry run reaches the controller.
+        let topic = [NewTopic::new(TOPIC).partitions(1).config("cleanup.policy", "compact")];
+        let dry_run = self
+            .client()?
+            .admin()
+            .create_topics(&topic, CreateMode::ValidateOnly)
+            .await;
+        match dry_run.map_err(|error| failed(true, &error))?.pop() {
+            Some(Err(error)) if error.is_retriable() || error.code() == Some(ErrorCode::TopicAlreadyExists) => {
+                Err(failed(true, &error))
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn read_to_end(&self) -> Result<Arc<State>, RegistryError> {

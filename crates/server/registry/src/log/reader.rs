@@ -1,6 +1,6 @@
 //! Reads the topic and applies its records.
 //!
-//! The topic is read only during requests. While a node is idle, compaction may remove a tombstone that the node has not
+//! The topic is read only on demand. While a node is idle, compaction may remove a tombstone that the node has not
 //! seen. That leaves a gap in the offsets, so the reader starts over whenever it meets a gap after its initial load.
 
 use std::collections::BTreeMap;
@@ -41,6 +41,10 @@ enum Progress {
 }
 
 impl Reader {
+    pub fn has_topic(&self) -> bool {
+        self.consumer.is_some()
+    }
+
     pub fn has_read_since(&self, moment: Instant) -> bool {
         self.read_at.is_some_and(|at| at >= moment)
     }

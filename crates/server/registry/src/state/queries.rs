@@ -93,6 +93,10 @@ impl State {
         subjects.map(|(subject, _)| subject)
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.subjects.is_empty()
+    }
+
     pub fn has_subject(&self, subject: &str, filter: Filter) -> bool {
         self.versions(subject, filter).next().is_some()
     }
@@ -102,6 +106,15 @@ impl State {
         let users = self.ids.get(context).and_then(|ids| ids.users.get(&id));
         let users = users.into_iter().flatten();
         users.filter_map(|(subject, number)| self.version(subject, *number))
+    }
+
+    pub fn version_with_id(&self, subject: &str, id: u32) -> Option<Found> {
+        let (subject, _) = self.subjects.get_key_value(subject)?;
+        let users = self.ids.get(subject::split(subject).0)?.users.get(&id)?;
+        let (_, number) = users
+            .range((subject.clone(), i32::MIN)..=(subject.clone(), i32::MAX))
+            .next_back()?;
+        self.version(subject, *number)
     }
 
     /// The versions with this id, as a client asks for them: those of the subject that it names, if there are any, else all

@@ -1,8 +1,10 @@
 //! Parsed schemas: brings the schemas that one refers to, and remembers the result for registered ones.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use klamm_serdes::{SCHEMA_BYTES_MAX, Schema, SchemaType};
+use klamm_validation::Contract;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{Found, State};
@@ -12,6 +14,8 @@ use crate::subject;
 
 /// How much text the remembered schemas may have. Parsed, they take several times as much.
 const TEXT_BYTES_MAX: usize = 8 << 20;
+/// The estimated memory of the remembered contracts.
+const CONTRACT_BYTES_MAX: usize = 64 << 20;
 /// How many schemas one may refer to, theirs included.
 const REFERENCES_MAX: usize = 1000;
 /// How long a chain of references may be.
@@ -32,6 +36,8 @@ struct Remembered {
     text_bytes: usize,
     /// Outlives `schemas`, so that searching a large subject does not parse all its versions again.
     hashes: HashMap<Key, u64>,
+    contracts: HashMap<Key, Arc<Contract>>,
+    contract_bytes: usize,
     /// What [`State::replaced`] was.
     replaced: u64,
 }
@@ -42,10 +48,10 @@ impl Schemas {
         if let Some(schema) = self.remembered(state, found) {
             return Ok(schema);
         }
-        let (schema, text_bytes) = parse_and_measure(state, &found.subject, &found.version.content)?;
+        let (schema, collected) = parse_and_collect(state, &found.subject, &found.version.content)?;
         let mut remembered = self.remembered.lock();
         if remembered.replaced == state.replaced {
-            remembered.add(key(found), &schema, text_bytes);
+            remembered.add(key(found), &schema, collected.text_bytes);
         }
         Ok(schema)
     }
@@ -66,6 +72,22 @@ impl Schemas {
         self.cache(state).schemas.get(&key(found)).cloned()
     }
 
+    /// The contract of a registered version. The thread needs [`klamm_validation::STACK_BYTES`].
+    pub fn contract(&self, state: &State, found: &Found) -> Result<Arc<Contract>, RegistryError> {
+        if let Some(contract) = self.remembered_contract(state, found) {
+            return Ok(contract);
+        }
+        let (schema, collected) = parse_and_collect(state, &found.subject, &found.version.content)?;
+        let contract = Arc::new(Contract::new(schema, &collected.references));
+        // Data threads take this lock, so the evicted contracts are dropped after it.
+        let _evicted = self.cache(state).add_contract(key(found), &contract);
+        Ok(contract)
+    }
+
+    pub fn remembered_contract(&self, state: &State, found: &Found) -> Option<Arc<Contract>> {
+        self.cache(state).contracts.get(&key(found)).cloned()
+    }
+
     fn cache(&self, state: &State) -> MutexGuard<'_, Remembered> {
         let mut remembered = self.remembered.lock();
         if remembered.replaced != state.replaced {
@@ -79,6 +101,18 @@ impl Schemas {
 }
 
 impl Remembered {
+    /// Returns the arbitrary contracts that made room.
+    fn add_contract(&mut self, key: Key, contract: &Arc<Contract>) -> Vec<(Key, Arc<Contract>)> {
+        self.contract_bytes += contract.size();
+        let evicted = Vec::from_iter(self.contracts.extract_if(|other_key, other| {
+            let evicts = self.contract_bytes > CONTRACT_BYTES_MAX || *other_key == key;
+            self.contract_bytes -= if evicts { other.size() } else { 0 };
+            evicts
+        }));
+        self.contracts.insert(key, Arc::clone(contract));
+        evicted
+    }
+
     fn add(&mut self, key: Key, schema: &Schema, text_bytes: usize) {
         if self.text_bytes + text_bytes > TEXT_BYTES_MAX {
             self.schemas.clear();
@@ -101,7 +135,7 @@ fn key(found: &Found) -> Key {
 
 /// Reads a schema that is, or may be, registered under this subject.
 pub fn parse(state: &State, subject: &str, content: &Content) -> Result<Schema, RegistryError> {
-    parse_and_measure(state, subject, content).map(|(schema, _)| schema)
+    parse_and_collect(state, subject, content).map(|(schema, _)| schema)
 }
 
 /// How much referenced text [`parse`] reads for this schema, whether or not it succeeds.
@@ -111,8 +145,8 @@ pub fn referenced_bytes(state: &State, subject: &str, content: &Content) -> usiz
     collected.text_bytes
 }
 
-/// Also returns the length of the text, references included: each parsed schema has its own copy of them.
-fn parse_and_measure(state: &State, subject: &str, content: &Content) -> Result<(Schema, usize), RegistryError> {
+/// Also returns the references and the length of all text: each parsed schema has its own copy of them.
+fn parse_and_collect(state: &State, subject: &str, content: &Content) -> Result<(Schema, Collected), RegistryError> {
     let mut collected = Collected {
         text_bytes: content.schema.len(),
         ..Collected::default()
@@ -122,7 +156,7 @@ fn parse_and_measure(state: &State, subject: &str, content: &Content) -> Result<
     let schema = parsed.map_err(|error| RegistryError::InvalidSchema {
         reason: error.to_string(),
     })?;
-    Ok((schema, collected.text_bytes))
+    Ok((schema, collected))
 }
 
 /// The schemas that one refers to, each after those that it refers to itself.

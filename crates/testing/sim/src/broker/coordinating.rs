@@ -342,6 +342,7 @@ impl World {
             timeout: COMMIT_PATIENCE,
             origin: Origin::Coordinator { leader_epoch },
             disk_full: self.brokers[here.broker].is_full,
+            refusal: None,
         };
         let event = Event::Produce(Box::new(produce));
         match &mut self.brokers[here.broker].hangs {

@@ -80,6 +80,7 @@ impl World {
             timeout,
             origin: Origin::Client,
             disk_full: self.brokers[here.broker].is_full,
+            refusal: None,
         };
         self.feed(here, Event::Produce(Box::new(produce)));
     }

@@ -63,6 +63,7 @@ impl World {
             timeout: Duration::from_micros(self.rng.between(20 * MS, 80 * MS)),
             origin,
             disk_full: self.brokers[here.broker].is_full,
+            refusal: None,
         };
         self.feed(here, Event::Produce(Box::new(produce)));
     }

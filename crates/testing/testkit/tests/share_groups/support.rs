@@ -132,6 +132,7 @@ impl Queue {
             acks: Acks::All,
             timeout: WAIT,
             transaction: None,
+            sender: None,
         };
         let leader = self
             .cluster

@@ -296,7 +296,10 @@ fn one_creation_as_a_whole() {
         .find(|config| config.name == "retention.ms")
         .unwrap();
     assert_eq!((retention.value.as_str(), retention.source), ("2000", 1));
-    assert_eq!(result.configs.len(), crate::config::TOPIC_SETTINGS.len());
+    let described = crate::config::TOPIC_SETTINGS
+        .iter()
+        .filter(|setting| !setting.name.starts_with("redpanda."));
+    assert_eq!(result.configs.len(), described.count());
 
     let expected = [
         Record::Topic(schema::Topic {

@@ -85,6 +85,7 @@ impl Stage {
             timeout: TIMEOUT,
             origin,
             disk_full: false,
+            refusal: None,
         })))
     }
 }

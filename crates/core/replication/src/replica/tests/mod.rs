@@ -13,6 +13,7 @@ mod overload;
 mod pursuit;
 mod random;
 mod recopy;
+mod refusals;
 mod tier;
 mod transactions;
 
@@ -184,6 +185,7 @@ impl Stage {
             timeout: Duration::from_millis(100),
             origin: Origin::Client,
             disk_full: false,
+            refusal: None,
         })))
     }
 

@@ -35,6 +35,7 @@ impl Stage {
             timeout: Duration::from_secs(60),
             origin,
             disk_full: false,
+            refusal: None,
         })))
     }
 
@@ -292,4 +293,34 @@ fn an_empty_log_adopts_the_open_transactions_of_the_leader() {
     assert_eq!(open.map(|(producer, _)| producer).collect::<Vec<_>>(), [ProducerId(77)]);
     assert_eq!(adopted.len(), 3, "the other producers keep their sequences");
     assert_eq!(subscribe(adopted, leaders), None, "one restart is enough");
+}
+
+#[test]
+fn the_next_transaction_may_reuse_or_skip_the_sequences_of_invalid_batches() {
+    for (next, is_accepted) in [(1, true), (2, false), (3, true), (4, false)] {
+        let mut stage = Stage::with_followers();
+        stage.produce_from(FIRST, 1, in_transaction(0, 0));
+        stage.verified(1, Ok(()));
+        stage.step(Event::Produce(Box::new(Produce {
+            request: RequestId(2),
+            batch: in_transaction(0, 1),
+            acks: Acks::All,
+            timeout: Duration::from_secs(60),
+            origin: FIRST,
+            disk_full: false,
+            refusal: Some(ErrorCode::InvalidRecord),
+        })));
+        assert_eq!(
+            stage.produce_from(FIRST, 3, in_transaction(0, 2)),
+            [failed(3, ErrorCode::InvalidRecord, -1, 0)]
+        );
+        stage.end_transaction(4, marker(0, TxnResult::Abort, 4));
+        let gap = |request| [failed(request, ErrorCode::OutOfOrderSequenceNumber, -1, 0)];
+        let effects = stage.produce_from(FIRST, 5, in_transaction(0, next));
+        assert_eq!(effects, if is_accepted { [question(2, 5)] } else { gap(5) });
+        if next == 1 {
+            assert_eq!(appends(&stage.verified(2, Ok(()))), [1]);
+            assert_eq!(stage.produce_from(FIRST, 6, in_transaction(0, 3)), gap(6));
+        }
+    }
 }

@@ -16,11 +16,11 @@ use crate::partitions::state::threads::Checks;
 use crate::partitions::topic::check::{self, Accepted, ProduceRules};
 
 /// The limit on a data thread, after decompression. It covers the default batch sizes of Kafka's clients.
-const INLINE_BYTES_MAX: usize = (1 << 20) + (64 << 10);
+pub(super) const INLINE_BYTES_MAX: usize = (1 << 20) + (64 << 10);
 /// The limit on the shared checking threads.
-const ORDINARY_BYTES_MAX: usize = 8 << 20;
+pub(super) const ORDINARY_BYTES_MAX: usize = 8 << 20;
 /// After a longer check, the other tasks of the data thread get their turn.
-const YIELD_AFTER: Duration = Duration::from_micros(200);
+pub(super) const YIELD_AFTER: Duration = Duration::from_micros(200);
 
 pub(super) async fn accept(
     threads: &Checks,
@@ -46,7 +46,7 @@ pub(super) async fn accept(
     }
 }
 
-async fn run<T: Send + 'static>(
+pub(super) async fn run<T: Send + 'static>(
     pool: &DiskThreads,
     job: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, PartitionError> {

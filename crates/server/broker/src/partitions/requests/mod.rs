@@ -7,3 +7,4 @@ mod mirror;
 pub(crate) mod produce;
 pub(crate) mod queries;
 mod share;
+mod validating;

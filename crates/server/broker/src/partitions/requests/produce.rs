@@ -1,6 +1,7 @@
 //! Produce, in the caller's task: checks a request's batches, queues them for their workers, and returns a ticket to wait
 //! on.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -9,8 +10,10 @@ use klamm_record::Batch;
 use klamm_replication::{Generation, Origin};
 use klamm_types::{ErrorCode, LeaderEpoch, LogStartOffset, Timestamp, TopicPartition};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::checking;
+use super::validating::{Case, Objection};
 use crate::api::{
     Acks, FollowerReads, Isolation, ListOffsetRequest, OffsetSpec, PartitionError, ProduceError, ProduceRequest,
 };
@@ -23,11 +26,14 @@ use crate::partitions::state::workers::Workers;
 use crate::partitions::topic::check;
 
 /// The batches of a request in progress. Dropping the tickets does not cancel the appends.
-#[derive(Debug)]
 pub struct Tickets {
     replies: Replies,
     /// For each batch, the health of its data directory if the broker has several.
     healths: Vec<Option<Arc<Health>>>,
+    /// By the index of their batch.
+    objections: BTreeMap<usize, Objection>,
+    /// When the first batch for a validated topic was taken up.
+    arrival: Option<Instant>,
 }
 
 impl Tickets {
@@ -35,12 +41,21 @@ impl Tickets {
         Tickets {
             replies: Replies::with_capacity(batches),
             healths: Vec::with_capacity(batches),
+            objections: BTreeMap::new(),
+            arrival: None,
         }
     }
 
     fn add(&mut self, workers: &Workers, partition: TopicPartition) -> Reply {
         self.healths.push(workers.health_of(partition).cloned());
         self.replies.add()
+    }
+
+    /// Attaches an objection to the latest batch, and returns the code of its refusal.
+    fn object(&mut self, objection: Objection) -> Option<ErrorCode> {
+        let code = objection.refusal.as_ref().map(|refusal| refusal.code);
+        self.objections.insert(self.healths.len() - 1, objection);
+        code
     }
 
     /// Waits for all results, and returns them in the order of the batches.
@@ -61,12 +76,23 @@ impl Tickets {
         .await;
         // No answer means that the partition is no longer hosted here, its disk hangs, or the broker is stopping.
         let unanswered = || Err(PartitionError::from(ErrorCode::NotLeaderOrFollower).into());
-        outcome.flatten().unwrap_or_else(unanswered)
+        let mut outcome = outcome.flatten().unwrap_or_else(unanswered);
+        if let Some(objection) = self.objections.remove(&index) {
+            objection.settle(&mut outcome);
+        }
+        if let Err(ProduceError { error, .. }) = &mut outcome
+            && error.code == ErrorCode::InvalidRecord
+            && self.arrival.is_some()
+        {
+            error
+                .message
+                .get_or_insert_with(|| "an earlier batch of this transaction failed schema validation".to_owned());
+        }
+        outcome
     }
 }
 
 /// A single batch in progress.
-#[derive(Debug)]
 pub struct Ticket(Tickets);
 
 impl Ticket {
@@ -77,7 +103,6 @@ impl Ticket {
 }
 
 /// A coordinator's append in progress.
-#[derive(Debug)]
 pub struct CoordinatorTicket {
     accepted: oneshot::Receiver<AcceptedAt>,
     ticket: Ticket,
@@ -107,8 +132,7 @@ impl Partitions {
         let mut tickets = Tickets::with_capacity(requests.len());
         let mut checked = Vec::with_capacity(requests.len());
         for request in requests {
-            let reply = tickets.add(workers, request.partition);
-            let mut checking = pin!(self.check(request, reply));
+            let mut checking = pin!(self.check(request, &mut tickets));
             let command = poll_fn(|context| {
                 let command = checking.as_mut().poll(context);
                 if command.is_pending() {
@@ -130,16 +154,39 @@ impl Partitions {
     }
 
     /// Checks a client's batch, and waits for room in its worker's queue. Returns `None` after sending a refusal.
-    async fn check(&self, request: ProduceRequest, done: Reply) -> Option<ProduceCommand> {
+    async fn check(&self, request: ProduceRequest, tickets: &mut Tickets) -> Option<ProduceCommand> {
         let partition = request.partition;
+        let done = tickets.add(&self.shared.workers, partition);
         let mut steps = ProduceTrace::begin();
         let Some(settings) = self.shared.hosting.topic_settings(partition.topic) else {
             return self.refuse(done, self.shared.hosting.not_hosted(partition));
         };
         // When a laptop wakes up, all clocks jump together, and new records must not be refused as future ones.
         let now = self.shared.clock.wall().latest();
-        let accepted = match checking::accept(&self.shared.checks, &request.records, settings.produce, now).await {
-            Ok(accepted) => accepted,
+        let rules = settings.produce;
+        let checked = match settings.validation.clone().zip(request.sender) {
+            None => checking::accept(&self.shared.checks, &request.records, rules, now)
+                .await
+                .map(|accepted| (accepted, None)),
+            Some(((topic, config), sender)) => {
+                let arrival = *tickets.arrival.get_or_insert_with(Instant::now);
+                let case = Case {
+                    topic_id: partition.topic,
+                    topic,
+                    config,
+                    rules,
+                    sender,
+                    now,
+                    arrival,
+                };
+                // The box keeps this future small for other topics.
+                let validated = Box::pin(case.accept(&self.shared, &request.records)).await;
+                validated
+                    .map(|(accepted, objection)| (accepted, objection.and_then(|objection| tickets.object(objection))))
+            }
+        };
+        let (accepted, refusal) = match checked {
+            Ok(checked) => checked,
             Err(error) if check::is_one_batch(request.records) => {
                 return self.refuse(done, self.explain(partition, error).await);
             }
@@ -166,6 +213,7 @@ impl Partitions {
             origin,
             transactional_id,
             log_append_time: accepted.log_append_time,
+            refusal,
             reply: ProduceReply { accepted: None, done },
             steps,
             admission,
@@ -220,6 +268,7 @@ impl Partitions {
                     origin,
                     transactional_id: None,
                     log_append_time: Timestamp::NONE,
+                    refusal: None,
                     reply: ProduceReply { accepted, done },
                     steps: None,
                     admission,

@@ -195,6 +195,8 @@ pub(crate) struct ProduceCommand {
     /// For [`Origin::Transaction`].
     pub transactional_id: Option<Arc<str>>,
     pub log_append_time: Timestamp,
+    /// See [`klamm_replication::Produce::refusal`].
+    pub refusal: Option<klamm_types::ErrorCode>,
     pub reply: ProduceReply,
     /// Set if the request is sampled.
     pub steps: Option<Box<ProduceTrace>>,

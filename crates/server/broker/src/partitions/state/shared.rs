@@ -32,6 +32,7 @@ use crate::replica_streams::links::{Links, Target};
 use crate::replica_streams::{Identity, StreamHost, Streams};
 use crate::space::{Level, Room};
 use crate::tier::Tier;
+use crate::validation::Validation;
 
 /// The limits of one replica stream's share of `replica_bytes_max`.
 pub(crate) const STREAM_BYTES_MIN: usize = 1 << 20;
@@ -65,6 +66,7 @@ pub struct Shared {
     pub(crate) hosting: Hosting,
     pub(crate) workers: Workers,
     pub(crate) checks: Checks,
+    pub(crate) validation: Arc<Validation>,
     pub(crate) streams: Streams,
     pub(crate) credit_turns: Mutex<Turns<Grantee>>,
     pub(crate) throttling: Mutex<Throttling>,

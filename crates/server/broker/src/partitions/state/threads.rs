@@ -79,7 +79,7 @@ impl Threads {
 
 /// The threads that check produced batches.
 pub(crate) struct Checks {
-    /// Checks and recompresses batches that are too much work for a data thread.
+    /// Checks, validates and recompresses batches that are too much work for a data thread.
     pub ordinary: DiskThreads,
     /// One thread for invalid batches and the largest ones, so that they delay only each other and only one at a time is
     /// decompressed in memory.
@@ -88,9 +88,20 @@ pub(crate) struct Checks {
 
 impl Checks {
     pub fn start(data_threads: usize) -> std::io::Result<Checks> {
+        let builder = || std::thread::Builder::new().stack_size(klamm_validation::STACK_BYTES);
+        let pool = |name, threads| {
+            DiskThreads::start_with(
+                DiskThreadsConfig {
+                    name,
+                    threads,
+                    open_max: usize::MAX,
+                },
+                builder,
+            )
+        };
         Ok(Checks {
-            ordinary: pool("klamm-check", 2 * data_threads, usize::MAX)?,
-            large: pool("klamm-large", 1, usize::MAX)?,
+            ordinary: pool("klamm-check", 2 * data_threads)?,
+            large: pool("klamm-large", 1)?,
         })
     }
 }

@@ -30,6 +30,7 @@ pub fn request(at: TopicPartition, records: Bytes) -> ProduceRequest {
         acks: Acks::All,
         timeout: Duration::from_secs(20),
         transaction: None,
+        sender: None,
     }
 }
 

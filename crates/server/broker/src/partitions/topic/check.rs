@@ -5,7 +5,8 @@
 use bytes::Bytes;
 use klamm_record::{
     BadRecord, Batch, BatchError, BatchHeader, CheckRules, Checked, Compression, CompressionLevel, HEADER_SIZE,
-    LOG_OVERHEAD, RecordDepth, RecordFault, TimestampBounds, TimestampType, check_and_recompress, split_first,
+    LOG_OVERHEAD, RecordBlock, RecordDepth, RecordFault, TimestampBounds, TimestampType, check_and_recompress,
+    split_first,
 };
 use klamm_types::{ErrorCode, Timestamp, chain};
 
@@ -55,7 +56,7 @@ pub fn accept(records: Bytes, rules: &ProduceRules, now: Timestamp) -> Result<Ac
         let fault = RecordFault::LogAppendTime;
         let indexes = (0..batch.header().records_count).take(record_errors_max(&batch));
         return Err(PartitionError {
-            record_errors: indexes.map(|index| BadRecord { index, fault }).collect(),
+            record_errors: indexes.map(|index| BadRecord { index, fault }.into()).collect(),
             ..refused(ErrorCode::InvalidTimestamp, fault.message())
         });
     }
@@ -68,10 +69,7 @@ pub fn accept(records: Bytes, rules: &ProduceRules, now: Timestamp) -> Result<Ac
 
 /// Like `accept`, but reads at most `bytes_max` bytes of records. Returns `None` if the batch is larger or invalid.
 pub fn accept_within(records: Bytes, rules: &ProduceRules, now: Timestamp, bytes_max: usize) -> Option<Accepted> {
-    let batch = only_batch(records).ok()?;
-    if batch.size() > bytes_max || check_size(&batch, rules).is_err() || claims_append_time(&batch, rules) {
-        return None;
-    }
+    let batch = batch_within(records, rules, bytes_max)?;
     let checks = CheckRules {
         depth: RecordDepth::Records {
             decompressed_size_max: bytes_max,
@@ -81,6 +79,29 @@ pub fn accept_within(records: Bytes, rules: &ProduceRules, now: Timestamp, bytes
     let (batch, checked) = check_and_convert(batch, rules, &checks).ok()?;
     check_size(&batch, rules).ok()?;
     Some(stamp(batch, checked, rules, now))
+}
+
+/// Like `accept_within`, but also returns the decompressed records. Returns `None` if the topic needs another codec.
+pub fn accept_and_keep(
+    records: Bytes,
+    rules: &ProduceRules,
+    now: Timestamp,
+    bytes_max: usize,
+) -> Option<(Accepted, RecordBlock)> {
+    let batch = batch_within(records, rules, bytes_max)?;
+    if matches!(rules.compression, TopicCompression::Codec(codec, _) if batch.header().attributes.compression() != Ok(codec))
+    {
+        return None;
+    }
+    let (checked, block) = batch.check_and_keep(&check_rules(rules, now), bytes_max).ok()?;
+    Some((stamp(batch, checked, rules, now), block))
+}
+
+fn batch_within(records: Bytes, rules: &ProduceRules, bytes_max: usize) -> Option<Batch> {
+    let fits = |batch: &Batch| batch.size() <= bytes_max && check_size(batch, rules).is_ok();
+    only_batch(records)
+        .ok()
+        .filter(|batch| fits(batch) && !claims_append_time(batch, rules))
 }
 
 /// Whether the broker must compress the batch. At high levels that is slow even for small batches.
@@ -195,7 +216,7 @@ fn stamp(batch: Batch, checked: Checked, rules: &ProduceRules, now: Timestamp) -
     }
 }
 
-fn refused(code: ErrorCode, text: &str) -> PartitionError {
+pub fn refused(code: ErrorCode, text: &str) -> PartitionError {
     PartitionError {
         message: Some(text.to_owned()),
         ..PartitionError::from(code)
@@ -210,22 +231,20 @@ fn from_batch(error: &BatchError) -> PartitionError {
 #[cold]
 fn with_bad_records(error: &BatchError, batch: &Batch, checks: &CheckRules) -> PartitionError {
     let mut refusal = from_batch(error);
-    if error.record_index().is_some() {
-        refusal.record_errors = batch.bad_records(checks, record_errors_max(batch));
-    }
+    let bad_records = error
+        .record_index()
+        .map(|_| batch.bad_records(checks, record_errors_max(batch)))
+        .unwrap_or_default();
     // As in Kafka, a bad timestamp anywhere in the batch decides the error code.
-    if refusal
-        .record_errors
-        .iter()
-        .any(|bad| bad.fault == RecordFault::Timestamp)
-    {
+    if bad_records.iter().any(|bad| bad.fault == RecordFault::Timestamp) {
         refusal.code = ErrorCode::InvalidTimestamp;
     }
+    refusal.record_errors = bad_records.into_iter().map(Into::into).collect();
     refusal
 }
 
 /// Keeps the list of bad records proportional to the request, however well the batch compresses.
-fn record_errors_max(batch: &Batch) -> usize {
+pub fn record_errors_max(batch: &Batch) -> usize {
     batch.size().saturating_mul(2).min(RECORD_ERRORS_MAX)
 }
 
@@ -328,7 +347,11 @@ mod tests {
                 };
                 let refusal = accept(records.clone(), &rules, NOW).unwrap_err();
                 assert_eq!(refusal.code, ErrorCode::InvalidTimestamp, "{codec}");
-                assert_eq!(refusal.record_errors, expected, "{codec}");
+                assert_eq!(
+                    refusal.record_errors,
+                    expected.map(crate::api::RecordError::from),
+                    "{codec}"
+                );
             }
         }
     }

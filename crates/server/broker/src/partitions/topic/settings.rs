@@ -1,8 +1,12 @@
 //! A topic's effective settings, grouped by their users: the produce checks and the log.
 
+use std::sync::Arc;
+
 use klamm_log::{CompactionRules, LogConfig};
 use klamm_metadata::Image;
-use klamm_metadata::config::{Compression as TopicCodec, OFFSETS_TOPIC, TimestampType as TopicTimestamps, TopicConfig};
+use klamm_metadata::config::{
+    Compression as TopicCodec, OFFSETS_TOPIC, TimestampType as TopicTimestamps, TopicConfig, ValidationConfig,
+};
 use klamm_record::{Compression, CompressionLevel, TimestampType};
 use klamm_replication::Access;
 
@@ -16,6 +20,8 @@ const OFFSETS_SEGMENT_BYTES_MAX: u64 = 4 << 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSettings {
     pub produce: ProduceRules,
+    /// With the topic's name, from which subjects are derived.
+    pub validation: Option<(Arc<str>, ValidationConfig)>,
     pub log: LogConfig,
 }
 
@@ -35,6 +41,7 @@ impl TopicSettings {
         }
         TopicSettings {
             produce: produce_rules(&topic),
+            validation: image.validation_config(name).map(|config| (name.into(), config)),
             log,
         }
     }

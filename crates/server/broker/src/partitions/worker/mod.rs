@@ -380,16 +380,20 @@ impl Worker {
                     origin,
                     transactional_id,
                     log_append_time,
+                    refusal,
                     reply,
                     steps,
                     admission,
                     ..
                 } = produce;
                 let metrics = &self.ctx.shared.metrics;
-                metrics.produced_batches.add(1);
-                metrics.produced_bytes.add(batch.size() as u64);
+                if refusal.is_none() {
+                    metrics.produced_batches.add(1);
+                    metrics.produced_bytes.add(batch.size() as u64);
+                }
                 let level = self.ctx.directory.space.level();
                 let disk_full = match origin {
+                    _ if refusal.is_some() => false,
                     Origin::Client | Origin::Transaction(_) => {
                         level >= Level::Full || !self.producers.admit(&self.ctx, &hosted.replica, &batch)
                     }
@@ -409,6 +413,7 @@ impl Worker {
                     timeout,
                     origin,
                     disk_full,
+                    refusal,
                 };
                 if let Some(mut steps) = steps {
                     steps.taken(request, &hosted.name);

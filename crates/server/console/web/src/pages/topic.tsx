@@ -1,4 +1,4 @@
-// One topic: its messages, partitions, tiers, settings, groups, why its leaders changed, statistics, and ACLs.
+// One topic: its messages, partitions, tiers, settings, validation, groups, why its leaders changed, statistics, and ACLs.
 
 import type { JSX } from "preact";
 import { useRef, useState } from "preact/hooks";
@@ -24,12 +24,14 @@ import { DeletionNote } from "./deleted-topics";
 import { Tiers } from "./storage";
 import { CopyTopic, RecreateTopic } from "./topic-changes";
 import { Health } from "./topics";
+import { Validation } from "./validation";
 
 const TABS = [
   ["messages", "Messages"],
   ["partitions", "Partitions"],
   ["tiers", "Tiers"],
   ["settings", "Settings"],
+  ["validation", "Validation"],
   ["groups", "Groups"],
   ["leaders", "Leaders"],
   ["statistics", "Statistics"],
@@ -92,6 +94,7 @@ function Open({ name, tab, loaded }: { name: string; tab: string; loaded: Loaded
       {tab === "partitions" && <Show of={loaded}>{(topic) => <Partitions topic={topic} />}</Show>}
       {tab === "tiers" && <Tiers topic={name} />}
       {tab === "settings" && <Settings address={path`api/topics/${name}/settings`} />}
+      {tab === "validation" && <Validation topic={name} />}
       {tab === "groups" && <GroupsOfTopic topic={name} />}
       {tab === "leaders" && <Leaders topic={name} />}
       {tab === "statistics" && <Statistics topic={name} />}

@@ -1,7 +1,7 @@
 //! What is wrong with a payload, or with the JSON for one, and where.
 
-use crate::PayloadError;
 use crate::json::quoted;
+use crate::{PayloadError, Stop};
 
 #[derive(Debug)]
 pub struct Trouble {
@@ -34,6 +34,24 @@ impl Trouble {
     pub fn in_item(mut self, index: u64) -> Trouble {
         self.place.insert_str(0, &format!("[{index}]"));
         self
+    }
+}
+
+impl From<Stop> for Trouble {
+    fn from(_: Stop) -> Trouble {
+        Trouble::new("the payload has too many values, or is nested too deeply, to be validated")
+    }
+}
+
+impl From<Stop> for PayloadError {
+    fn from(stop: Stop) -> PayloadError {
+        Trouble::from(stop).into()
+    }
+}
+
+impl From<PayloadError> for Trouble {
+    fn from(error: PayloadError) -> Trouble {
+        Trouble::new(error.message)
     }
 }
 

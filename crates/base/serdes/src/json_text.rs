@@ -1,0 +1,78 @@
+//! Works on JSON text without building its values, so memory does not depend on the text's structure.
+
+/// Follows the strings in a text, byte by byte.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Scanner {
+    #[default]
+    Outside,
+    InString,
+    AfterBackslash,
+}
+
+impl Scanner {
+    /// Consumes a byte, and returns whether it lies outside all strings and their quotes.
+    #[inline]
+    pub fn is_outside(&mut self, byte: u8) -> bool {
+        *self = match (*self, byte) {
+            (Scanner::Outside, b'"') | (Scanner::AfterBackslash, _) => Scanner::InString,
+            (Scanner::Outside, _) => return true,
+            (Scanner::InString, b'"') => Scanner::Outside,
+            (Scanner::InString, b'\\') => Scanner::AfterBackslash,
+            (Scanner::InString, _) => Scanner::InString,
+        };
+        false
+    }
+}
+
+/// Whether the text's arrays and objects hold more than `limit` values. An empty array or object counts as holding one.
+pub fn has_more_values(text: &[u8], limit: usize) -> bool {
+    let mut scanner = Scanner::default();
+    let mut starts = text
+        .iter()
+        .filter(|byte| scanner.is_outside(**byte) && matches!(byte, b'[' | b'{' | b','));
+    text.len() > limit && starts.nth(limit).is_some()
+}
+
+/// Removes whitespace and needless escapes from valid JSON, and keeps the order of fields and the digits of numbers.
+/// So a key has the same bytes, and the same partition, whichever library wrote its JSON.
+pub fn compact(text: &str) -> Vec<u8> {
+    let (mut scanner, mut out) = (Scanner::default(), Vec::with_capacity(text.len()));
+    let (mut string_start, mut has_escape) = (0, false);
+    for byte in text.bytes() {
+        if scanner.is_outside(byte) {
+            if !byte.is_ascii_whitespace() {
+                out.push(byte);
+            }
+            string_start = out.len();
+            continue;
+        }
+        out.push(byte);
+        has_escape |= scanner == Scanner::AfterBackslash;
+        if scanner == Scanner::Outside && std::mem::take(&mut has_escape) {
+            // A lone surrogate has no other spelling, and stays as it is.
+            let string = serde_json::from_slice::<String>(&out[string_start..]);
+            if let Ok(plain) = string.and_then(|string| serde_json::to_vec(&string)) {
+                out.splice(string_start.., plain);
+            }
+        }
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compact_json_keeps_its_order_and_digits() {
+        let text = r#" { "z" : [ 12345678901234567890123, 1.10 ], "\u00e4\/" : "a \" \\", "b": "\ud800" } "#;
+        let expected = r#"{"z":[12345678901234567890123,1.10],"ä/":"a \" \\","b":"\ud800"}"#;
+        assert_eq!(compact(text), expected.as_bytes());
+    }
+
+    #[test]
+    fn punctuation_in_strings_is_not_counted() {
+        let text = br#"["[{,\",", 2, 3]"#;
+        assert_eq!((has_more_values(text, 2), has_more_values(text, 3)), (true, false));
+    }
+}

@@ -1,0 +1,217 @@
+//! The context of a request: the node's shared state, and the caller's rights, producer and memory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use klamm_broker::memory::{Budget, Hold};
+use klamm_client::admin::TopicDescription;
+use klamm_client::{Client, Cluster, Delivery, DeliveryFuture, ErrorCode, Producer, ProducerRecord};
+use klamm_metadata::Image;
+use klamm_registry::{Permits, Registry};
+use tokio::time::timeout;
+
+use crate::error::{Error, NOT_AUTHORIZED, OVERLOADED, RETRIABLE, UNKNOWN_TOPIC};
+use crate::limits::{DELIVERY_TIMEOUT, Limits, MEMORY_TIMEOUT, METADATA_TIMEOUT};
+use crate::metrics::Metrics;
+
+/// Without a time limit, a caller with few keyless records would use a single partition for hours.
+const STICKY_TIME_MAX: Duration = Duration::from_millis(10);
+const REFRESH_BACKOFF: Duration = Duration::from_millis(50);
+
+/// An authenticated caller, as the node sees it now.
+pub trait Caller: Permits {
+    /// # Errors
+    /// The reason for which the ACLs forbid writing to the topic.
+    fn check_write(&self, topic: &str) -> Result<(), String>;
+    /// Whether the user was deleted, or got a new password, since the request began.
+    fn is_revoked(&self) -> bool;
+    fn image(&self) -> Arc<Image>;
+    fn cluster_id(&self) -> String;
+}
+
+/// The state that all callers share.
+pub struct Proxy {
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) limits: Limits,
+    memory: Budget,
+    metrics: Arc<Metrics>,
+}
+
+/// The state that all requests of one caller share. A producer per request would flood the brokers' producer state.
+pub struct Account {
+    pub(crate) client: Client,
+    producer: Producer,
+    memory: Budget,
+}
+
+#[derive(Clone)]
+pub struct Call {
+    pub proxy: Arc<Proxy>,
+    pub account: Arc<Account>,
+    pub caller: Arc<dyn Caller>,
+}
+
+impl Proxy {
+    /// `memory_bytes` must be at least 1 MiB.
+    pub fn new(registry: Arc<Registry>, memory_bytes: usize, metrics: Arc<Metrics>) -> Proxy {
+        let limits = Limits::within(memory_bytes);
+        Proxy {
+            registry,
+            limits,
+            memory: Budget::new(limits.shared_bytes, MEMORY_TIMEOUT),
+            metrics,
+        }
+    }
+
+    /// `client` must have the caller's rights.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime.
+    pub fn account(&self, client: Client) -> Account {
+        let producer = client
+            .producer_builder()
+            .request_size_max(self.limits.request_bytes)
+            .buffer_memory(self.limits.caller_bytes)
+            .max_block(METADATA_TIMEOUT)
+            .delivery_timeout(DELIVERY_TIMEOUT)
+            .sticky_time_max(STICKY_TIME_MAX)
+            .resend_valid_records(true);
+        Account {
+            producer: producer.build().expect("the limits fit each other"),
+            client,
+            memory: Budget::new(self.limits.caller_bytes, MEMORY_TIMEOUT),
+        }
+    }
+}
+
+/// Memory from the caller's share and from the node's budget.
+pub struct Reservation {
+    holds: [Hold; 2],
+    metrics: Arc<Metrics>,
+}
+
+impl Reservation {
+    pub async fn grow_to(&mut self, bytes: usize) -> Result<(), Error> {
+        for hold in &mut self.holds {
+            if !hold.try_grow_to(bytes) && hold.grow_to(bytes).await.is_err() {
+                self.metrics.overloaded.add(1);
+                return Err(Error::new(
+                    OVERLOADED,
+                    "too many records are waiting to be written; try again later",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn shrink_to(&mut self, bytes: usize) {
+        self.holds.iter_mut().for_each(|hold| hold.shrink_to(bytes));
+    }
+}
+
+/// A record that the producer has accepted or refused.
+pub type Sent = Result<DeliveryFuture, Error>;
+
+impl Call {
+    pub(crate) fn reservation(&self) -> Reservation {
+        Reservation {
+            holds: [self.account.memory.hold(), self.proxy.memory.hold()],
+            metrics: Arc::clone(&self.proxy.metrics),
+        }
+    }
+
+    /// The brokers check again. This check keeps a caller without the right from taking memory or registering schemas.
+    pub(crate) fn authorize(&self, topic: &str) -> Result<(), Error> {
+        klamm_types::validate_topic_name(topic).map_err(|error| Error::new(UNKNOWN_TOPIC, error.to_string()))?;
+        self.caller
+            .check_write(topic)
+            .map_err(|reason| Error::new(NOT_AUTHORIZED, reason))
+    }
+
+    pub(crate) async fn describe(&self, topic: &str) -> Result<TopicDescription, Error> {
+        self.account
+            .client
+            .admin()
+            .describe_topic(topic)
+            .await
+            .map_err(|error| match error.code() {
+                Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidTopicException) => {
+                    Error::unknown_topic(topic)
+                }
+                _ => error.into(),
+            })
+    }
+
+    /// Waits until the producer knows the topic, and returns its partition count. Like any producer's, this lookup creates
+    /// the topic if the cluster allows that.
+    pub(crate) async fn partition_count(&self, topic: &str) -> Result<i32, Error> {
+        let (client, image) = (&self.account.client, self.caller.image());
+        let current = image.topic_by_name(topic).map(|topic| topic.partitions.len());
+        if current.is_none() && !image.cluster_config().auto_create_topics_enable {
+            self.describe(topic).await?;
+        }
+        let count = |cluster: &Cluster| cluster.topic(topic).map(|topic| topic.partitions.len());
+        let known = async {
+            loop {
+                match count(&client.cluster()) {
+                    None => drop(client.topic(topic).await?),
+                    Some(known) if Some(known) >= current => return Ok(known as i32),
+                    // Partitions were added, and keys must go where other nodes send them.
+                    Some(_) => {
+                        client.refresh();
+                        tokio::time::sleep(REFRESH_BACKOFF).await;
+                    }
+                }
+            }
+        };
+        let late = |_| {
+            Error::new(
+                RETRIABLE,
+                format!("timed out waiting for the metadata of the topic {topic}"),
+            )
+        };
+        timeout(METADATA_TIMEOUT, known).await.map_err(late)?
+    }
+
+    pub(crate) async fn send(&self, record: ProducerRecord) -> Sent {
+        Ok(self.account.producer.send(record).await?)
+    }
+
+    pub(crate) async fn delivery(&self, sent: Sent) -> Result<Delivery, Error> {
+        let outcome = async { Ok(sent?.await?) }.await;
+        let metrics = &self.proxy.metrics;
+        let counter = if outcome.is_ok() {
+            &metrics.written
+        } else {
+            &metrics.failed
+        };
+        counter.add(1);
+        outcome
+    }
+
+    /// Writes the records in order. The task outlives a caller that disconnects, so the producer's copies stay within `memory`.
+    pub(crate) async fn write(
+        self,
+        records: Vec<ProducerRecord>,
+        memory: Reservation,
+    ) -> Result<(Vec<Result<Delivery, Error>>, Reservation), Error> {
+        let task = tokio::spawn(async move {
+            let mut all: Vec<Sent> = Vec::with_capacity(records.len());
+            for record in records {
+                let sent = match all.last() {
+                    // Each further record would wait for the same timeout.
+                    Some(Err(error)) if error.code == RETRIABLE => Err(error.clone()),
+                    _ => self.send(record).await,
+                };
+                all.push(sent);
+            }
+            let mut outcomes = Vec::with_capacity(all.len());
+            for sent in all {
+                outcomes.push(self.delivery(sent).await);
+            }
+            (outcomes, memory)
+        });
+        task.await
+            .map_err(|_| Error::new(RETRIABLE, "the node is stopping; the records may have been written"))
+    }
+}
