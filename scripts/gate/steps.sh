@@ -62,7 +62,7 @@ run_packages() {
 step structure 5 needs=build reads=.
 run_structure() { scripts/lib/cargo-test --test structure; }
 
-step units 390 needs=build wants=strace,namespaces,fuse reads="$rust",.config,deploy,docs/reference
+step units 378 needs=build wants=strace,namespaces,fuse reads="$rust",.config,deploy,docs/reference
 run_units() {
   # Under nextest, a test that shares a cluster with others of its executable exits without removing the cluster's data.
   TMPDIR=$(mktemp -d)
@@ -152,11 +152,14 @@ run_containers() {
 step image 10 needs=venv,containers,busybox,nc,binaries reads="$python",tests/containers,deploy,scripts
 run_image() { tests/containers/kafka/run "$tested/klamm" ${quick:+--quick}; }
 
-step manual 72 needs=venv,binaries reads=.
+step manual 72 needs=venv,curl,binaries reads=.
 run_manual() { tests/manual/run "$tested/klamm"; }
 
 step limits 10 needs=venv,binaries reads="$python",tests/limits
 run_limits() { tests/limits/run "$tested/klamm"; }
+
+step validation 12 needs=venv,binaries reads="$python",tests/validation
+run_validation() { tests/validation/run "$tested/klamm" ${quick:+--quick}; }
 
 step commands 18 needs=venv,binaries reads="$python",tests/kafka-commands
 run_commands() { tests/kafka-commands/run "$tested/klamm"; }

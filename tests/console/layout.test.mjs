@@ -22,7 +22,7 @@ const CALM_FRAMES = 5;
 const PAGES = [
   ...["topics", "groups", "cluster", "storage", "storage/backups", "mirrors", "schemas"],
   ...[`schemas/${ORDERS}-value`, "dead-letters", `dead-letters/${ORDERS}.dlq`, "transactions", "access", "quotas", "failures"],
-  ...["messages", "partitions", "tiers", "settings", "groups", "leaders", "statistics", "access"].map((tab) => `topics/${ORDERS}/${tab}`),
+  ...["messages", "partitions", "tiers", "settings", "validation", "groups", "leaders", "statistics", "access"].map((tab) => `topics/${ORDERS}/${tab}`),
   ...["plan", "new", "reassignments", "decisions"].map((tab) => `balancing/${tab}`),
   ...["settings", "disk", "metrics"].map((tab) => `cluster/1/${tab}`),
   ...[BILLING, long("wide_readers"), WORKERS, APP].map((group) => `groups/${group}`),
@@ -56,6 +56,9 @@ async function fill(context, cluster, source) {
   await post(cluster, `api/topics/${ORDERS}.dlq/messages`, { key: KEY, value: "broken", headers });
   const schema = JSON.stringify({ type: "record", name: long("Order"), fields: [{ name: "id", type: "long" }] });
   await post(cluster, `subjects/${ORDERS}-value/versions`, { schema });
+  klamm(`config alter --topic ${ORDERS} confluent.value.schema.validation=true klamm.schema.validation.mode=report`);
+  // The value starts with an unknown schema id.
+  await post(cluster, `topics/${ORDERS}`, { records: [{ value: "AAAAMDk=" }] });
   klamm("config alter --cluster klamm.backup.max.loss.ms=1h");
   klamm("backup now");
   run(source, ["topic", "create", long("mirrored")]);
@@ -67,7 +70,7 @@ async function fill(context, cluster, source) {
 async function enlargeNumbers(route) {
   const response = await route.fetch();
   const enlarge = (field, name, digits) => (/value|default|id$|Ms$/i.test(name) ? field : `"${name}":"${digits.padStart(12, "8")}"`);
-  await route.fulfill({ response, body: (await response.text()).replace(/"(\w+)":"(\d{1,11})"/g, enlarge) });
+  await route.fulfill({ response, body: (await response.text()).replace(/"([\w.]+)":"(\d{1,11})"/g, enlarge) });
 }
 
 test("no page clips long names or large numbers", async (context) => {
@@ -93,6 +96,7 @@ test("no page clips long names or large numbers", async (context) => {
     await visit(page, cluster.address, hash);
     await page.locator("main h1").waitFor();
     await page.getByText("Loading…").first().waitFor({ state: "detached" });
+    if (hash.endsWith("/validation")) await page.getByRole("cell", { name: "klamm-rest" }).waitFor();
     if (hash.endsWith("/statistics")) await page.getByRole("button", { name: "Analyse" }).click();
     if (hash === "topics" || hash === "groups") await page.getByText("888,888").first().waitFor();
     for (let calm = 0; calm < CALM_FRAMES; calm = pending > 0 ? 0 : calm + 1) await page.evaluate(() => new Promise(requestAnimationFrame));

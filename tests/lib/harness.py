@@ -53,6 +53,12 @@ def free_ports(count: int) -> list[int]:
         return [listener.getsockname()[1] for listener in listeners]
 
 
+def steal_ticks() -> tuple[int, int]:
+    """The CPU time that the hypervisor has withheld, and all CPU time."""
+    ticks = [int(word) for word in Path("/proc/stat").read_text().split()[1:9]]
+    return ticks[7], sum(ticks)
+
+
 class Program:
     """A background process. Its standard output and standard error go to one file."""
 

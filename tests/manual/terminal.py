@@ -17,7 +17,7 @@ PROGRAMS["target/release/"] = ""
 # Other commands could change the machine, or listen on its well-known ports.
 RUNNABLE = re.compile(
     r"(echo|printf|seq|bin/kafka-console-[a-z-]+|klamm-sim|klamm-faults|klamm(?! server| dev -| healthcheck)) "
-    r"|mv klamm-data |klamm dev( --bucket| --disks \d)+$"
+    r"|curl -s localhost:7080/|mv klamm-data |klamm dev( --bucket| --disks \d)+$"
 )
 
 
@@ -72,7 +72,7 @@ class Terminal:
             process = subprocess.Popen(
                 ["bash", "-e", "-o", "pipefail", "-c", command],
                 cwd=self.directory,
-                env={**os.environ, "PATH": f"{os.environ['BINARIES']}:{os.environ['PATH']}"},
+                env={**os.environ, "no_proxy": "127.0.0.1", "PATH": f"{os.environ['BINARIES']}:{os.environ['PATH']}"},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
