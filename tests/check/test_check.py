@@ -55,7 +55,11 @@ def faults(report):
 
 
 def is_alive(pid_file):
-    return Path("/proc", pid_file.read_text().strip()).exists()
+    """A killed orphan stays a zombie until init reaps it."""
+    try:
+        return "(zombie)" not in Path(f"/proc/{int(pid_file.read_text())}/status").read_text()
+    except OSError:
+        return False
 
 
 def test_quick_an_early_commit_loses_records():
