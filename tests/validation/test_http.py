@@ -99,6 +99,7 @@ def test_a_bad_request_names_its_cause_and_writes_nothing(shared):
     for where, body, kind, code, cause in [
         ("/topics/absent", records([1]), "json", 40401, "absent"),
         (f"{path}/partitions/1", records([1]), "json", 40402, "Partition 1"),
+        ("/topics/__consumer_offsets", records([1]), "json", 40301, "internal"),
         (path, records([1]), "xml", 415, "Content-Type"),
         (path, b'{"records":[{"value":1}', "json", 400, "EOF"),
         (path, records([]), "json", 422, "empty"),
@@ -170,6 +171,9 @@ def test_requests_share_a_producer_and_a_bad_record_fails_alone(shared, rng):
 def test_success_needs_the_in_sync_replicas(cluster):
     topic, node = new_topic(cluster, {"min.insync.replicas": "3"}), cluster.nodes[1]
     assert verdicts(node, "created-on-demand", [b"a"]) == verdicts(node, topic, [b"a"]) == [None]
+    cluster.delete_topic("created-on-demand")
+    until("the node knows of the deletion", lambda: node.request("GET", "/why/topic?topic=created-on-demand")[0] == 404)
+    assert verdicts(node, "created-on-demand", [b"a"]) == [None]
     cluster.pause(min({2, 3} - {cluster.find(package.leader(topic)).node}))
     status, answer = post(node, f"/topics/{topic}", records([1]), "json")
     assert (status, answer["offsets"][0]["error_code"]) == (503, 50003)

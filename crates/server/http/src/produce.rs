@@ -23,6 +23,9 @@ use crate::refusal::{Form, Refusal};
 use crate::security::Area;
 use crate::{Served, protect};
 
+/// An allowance for one caller's client, producer and connections.
+const ACCOUNT_BYTES: usize = 256 << 10;
+
 pub(crate) struct Producing {
     pub thread: Handle,
     served: Served,
@@ -42,7 +45,7 @@ impl Producing {
         let usage = Usage {
             client_id: "klamm-rest",
             auto_create_topics: true,
-            count_max: budgets.http_connections,
+            count_max: budgets.http_produce_bytes / ACCOUNT_BYTES,
             wrap: Box::new(move |client| Arc::new(of_accounts.account(client))),
         };
         Arc::new(Producing {

@@ -15,8 +15,8 @@ use crate::call::Reservation;
 use crate::error::{BAD_REQUEST, Error, TIMEOUT};
 use crate::limits::{READ_TIMEOUT, RECORDS_MAX, cost};
 
-/// Few records are shorter, so most requests reserve all their memory at once and never wait while they hold some.
-const SHORT_RECORD_BYTES: usize = 16;
+/// The length of `{"key":1},`. Most requests thus reserve all their memory at once and never wait while they hold some.
+const SHORT_RECORD_BYTES: usize = 10;
 
 pub async fn read(call: &Call, body: Body) -> Result<(Vec<u8>, Reservation), Error> {
     let (limits, mut memory) = (call.proxy.limits, call.reservation());

@@ -123,6 +123,12 @@ impl Call {
     /// The brokers check again. This check keeps a caller without the right from taking memory or registering schemas.
     pub(crate) fn authorize(&self, topic: &str) -> Result<(), Error> {
         klamm_types::validate_topic_name(topic).map_err(|error| Error::new(UNKNOWN_TOPIC, error.to_string()))?;
+        if klamm_metadata::config::is_internal_topic(topic) {
+            return Err(Error::new(
+                NOT_AUTHORIZED,
+                "only the cluster may write to internal topics",
+            ));
+        }
         self.caller
             .check_write(topic)
             .map_err(|reason| Error::new(NOT_AUTHORIZED, reason))
@@ -146,8 +152,13 @@ impl Call {
     /// the topic if the cluster allows that.
     pub(crate) async fn partition_count(&self, topic: &str) -> Result<i32, Error> {
         let (client, image) = (&self.account.client, self.caller.image());
-        let current = image.topic_by_name(topic).map(|topic| topic.partitions.len());
-        if current.is_none() && !image.cluster_config().auto_create_topics_enable {
+        let current = || {
+            self.caller
+                .image()
+                .topic_by_name(topic)
+                .map(|topic| topic.partitions.len())
+        };
+        if current().is_none() && !image.cluster_config().auto_create_topics_enable {
             self.describe(topic).await?;
         }
         let count = |cluster: &Cluster| cluster.topic(topic).map(|topic| topic.partitions.len());
@@ -155,8 +166,8 @@ impl Call {
             loop {
                 match count(&client.cluster()) {
                     None => drop(client.topic(topic).await?),
-                    Some(known) if Some(known) >= current => return Ok(known as i32),
-                    // Partitions were added, and keys must go where other nodes send them.
+                    Some(known) if current() == Some(known) => return Ok(known as i32),
+                    // The topic has grown or was deleted. Keys must go where other nodes send them.
                     Some(_) => {
                         client.refresh();
                         tokio::time::sleep(REFRESH_BACKOFF).await;
