@@ -78,8 +78,7 @@ fn a_small_batch_stays_cheap() {
     };
     let (all, of_journals) = (new_waits(""), new_waits("klamm-journal"));
     check("allocations", allocations, ALLOCATIONS_MAX);
-    // Without io_uring, the journals' threads wait for every write.
-    check("waits of threads", all - of_journals, WAITS_MAX);
+    check("waits of threads", all, WAITS_MAX);
     let needs_threads = JournalRing::new().is_err();
     assert!(
         needs_threads || of_journals < 20,
