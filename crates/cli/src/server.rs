@@ -76,8 +76,8 @@ pub fn run(args: Args) -> Result<ExitCode, Failure> {
     let control = runtime("klamm-control", 2)?;
     let data = (0..budgets.data_threads).map(|number| runtime(&format!("klamm-data-{number}"), 1));
     let data: Vec<Runtime> = data.collect::<anyhow::Result<_>>()?;
-    // TLS and records can keep a thread busy. So it is none of those that Raft needs, nor one that a disk can hold
-    // up: health checks must be answered even then.
+    // HTTP connections have their own thread: TLS and records must not delay Raft, and a stalled disk must not delay
+    // health checks.
     let http = runtime("klamm-http", 1)?;
     let (console, produce) = (background_runtime("klamm-console")?, background_runtime("klamm-rest")?);
     let http_threads = HttpThreads {

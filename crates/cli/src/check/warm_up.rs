@@ -1,4 +1,4 @@
-//! Starts the program, and learns how selective it is and how often it commits. The faults adapt to both.
+//! Starts the program, and measures its selectivity and commit interval. The faults adapt to these measurements.
 
 use std::time::{Duration, Instant};
 

@@ -16,7 +16,7 @@ struct Entry {
     /// The number of producers, consumers and lookups that use the topic.
     users: usize,
     last_used: Instant,
-    /// The program may be watching a topic that it has looked up, so requests name the topic until it is deleted.
+    /// The program may keep watching a topic after a lookup, so requests name that topic until its deletion.
     is_pinned: bool,
     may_create: bool,
 }

@@ -1,5 +1,5 @@
 //! A node's HTTP interface: health, status and metrics, which are read-only, and the web console, the schema registry and
-//! the REST Proxy routes. `security` decides who may read what.
+//! the REST Proxy routes. `security` authenticates and authorizes requests.
 //!
 //! It answers as soon as the process starts: a node that recovers its logs for an hour is alive, but not ready.
 

@@ -307,11 +307,11 @@ pub struct JournalWrite {
 #[derive(Debug)]
 pub struct Spare(Buffer);
 
-/// What has become of a write that a [`JournalRing`] has taken.
+/// The outcome of a write that was submitted to a [`JournalRing`].
 #[derive(Debug)]
 pub enum Finished {
     Durable(Spare),
-    /// A part may be written. [`JournalWrite::run`] writes all of it again, and says what is wrong.
+    /// The write may be partial. [`JournalWrite::run`] repeats the whole write, and reports the error.
     Unclear(JournalWrite),
 }
 

@@ -1,5 +1,5 @@
-//! Schema validation of a produced batch. As in `checking`, a batch starts on the cheapest thread that may take it, and moves
-//! on when it exceeds that thread's limits.
+//! Schema validation of a produced batch. As in `checking`, a batch starts on the cheapest suitable thread. A batch that
+//! exceeds one thread's limits moves to the next pool.
 
 use std::sync::Arc;
 use std::time::Duration;
