@@ -1,7 +1,7 @@
-//! Makes mimalloc the allocator of the program that links this crate.
-//!
-//! Every allocation goes through functions that are compiled in the crate that declares the allocator. The crate of the
-//! `klamm` binary is not optimised, so the declaration is here.
+//! Replaces the C library's slow memory routines in the program that links this crate: the allocator, and musl's `memcpy`.
+
+#[cfg(all(target_arch = "x86_64", any(target_env = "musl", all(test, target_os = "linux"))))]
+mod copy;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
