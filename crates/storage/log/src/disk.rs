@@ -170,6 +170,22 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// requested if only the first part is in memory.
     fn read_at_nowait(&self, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>>;
 
+    /// Like [`DiskFile::read_at`], into new memory. A real file does not zero that memory first.
+    fn read_to_vec(&self, size: usize, position: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; size];
+        let count = self.read_at(&mut bytes, position)?;
+        bytes.truncate(count);
+        Ok(bytes)
+    }
+
+    /// The same for [`DiskFile::read_at_nowait`].
+    fn read_to_vec_nowait(&self, size: usize, position: u64) -> io::Result<Option<Vec<u8>>> {
+        let mut bytes = vec![0; size];
+        let count = self.read_at_nowait(&mut bytes, position)?;
+        bytes.truncate(count.unwrap_or(0));
+        Ok(count.map(|_| bytes))
+    }
+
     /// Lets the system take these bytes out of its page cache. It is a hint: bytes that are not synced stay there.
     fn drop_cached(&self, _bytes: Range<u64>) {}
 
@@ -245,10 +261,7 @@ pub fn read_small(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
     if size > SMALL_FILE_BYTES_MAX {
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, "the file is too large"));
     }
-    let mut bytes = vec![0; size as usize];
-    let count = file.read_at(&mut bytes, 0)?;
-    bytes.truncate(count);
-    Ok(Some(bytes))
+    file.read_to_vec(size as usize, 0).map(Some)
 }
 
 /// Removes a file if it exists.

@@ -49,16 +49,12 @@ impl Extent {
     /// Reads at most `size` bytes at `position`, never past the end of the extent.
     pub fn read(&self, position: u64, size: usize, wait: Wait) -> Result<Vec<u8>, ScanError> {
         let rest = self.end.saturating_sub(position);
-        let mut bytes = vec![0; usize::try_from(rest).map_or(size, |rest| rest.min(size))];
-        let count = match wait {
-            Wait::Allowed => self.file.read_at(&mut bytes, position).map_err(ScanError::Io)?,
-            Wait::Never => match self.file.read_at_nowait(&mut bytes, position).map_err(ScanError::Io)? {
-                Some(count) => count,
-                None => return Err(ScanError::WouldBlock),
-            },
+        let size = usize::try_from(rest).map_or(size, |rest| rest.min(size));
+        let read = match wait {
+            Wait::Allowed => self.file.read_to_vec(size, position).map(Some),
+            Wait::Never => self.file.read_to_vec_nowait(size, position),
         };
-        bytes.truncate(count);
-        Ok(bytes)
+        read.map_err(ScanError::Io)?.ok_or(ScanError::WouldBlock)
     }
 
     /// Like [`Extent::read`], but refuses a part of the bytes if waiting would bring the rest: deferred batches, or pages

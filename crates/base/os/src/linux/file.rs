@@ -64,7 +64,32 @@ pub fn write_durably(file: &File, bytes: &[u8], position: u64) -> io::Result<usi
 /// Reads from the page cache. `None` if the read might have to wait for the disk.
 #[inline]
 pub fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>> {
-    match retry_on_intr(|| preadv2(file, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT)) {
+    unless_blocking(|| preadv2(file, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT))
+}
+
+/// Like [`read_cached`], into new memory that is not zeroed first.
+pub fn read_cached_to_vec(file: &File, size: usize, position: u64) -> io::Result<Option<Vec<u8>>> {
+    let mut bytes: Vec<u8> = Vec::with_capacity(size);
+    let target = libc::iovec {
+        iov_base: bytes.as_mut_ptr().cast(),
+        iov_len: size,
+    };
+    let position = position.try_into().map_err(|_| io::ErrorKind::InvalidInput)?;
+    #[allow(unsafe_code, reason = "rustix's `preadv2` takes only initialised memory")]
+    let read = || {
+        // SAFETY: `target` describes memory that `bytes` owns.
+        let count = unsafe { libc::preadv2(file.as_raw_fd(), &raw const target, 1, position, libc::RWF_NOWAIT) };
+        let failure = |_| Errno::from_io_error(&io::Error::last_os_error()).unwrap_or(Errno::IO);
+        let count = usize::try_from(count).map_err(failure)?;
+        // SAFETY: the kernel has written `count` bytes, which is at most `size`.
+        unsafe { bytes.set_len(count) };
+        Ok(count)
+    };
+    Ok(unless_blocking(read)?.map(|_| bytes))
+}
+
+fn unless_blocking(read: impl FnMut() -> Result<usize, Errno>) -> io::Result<Option<usize>> {
+    match retry_on_intr(read) {
         Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Ok(None),
         read => Ok(Some(read?)),
     }

@@ -48,6 +48,10 @@ pub fn read_cached(_: &File, _: &mut [u8], _: u64) -> io::Result<Option<usize>> 
     Ok(None)
 }
 
+pub fn read_cached_to_vec(_: &File, _: usize, _: u64) -> io::Result<Option<Vec<u8>>> {
+    Ok(None)
+}
+
 pub fn drop_cached(_: &File, _: Range<u64>) {}
 
 pub fn reserve(_: &File, _: Range<u64>) -> io::Result<()> {

@@ -375,6 +375,16 @@ impl DiskFile for PooledFile {
             .map_or(Ok(None), |real| real.read_at_nowait(buffer, position))
     }
 
+    fn read_to_vec(&self, size: usize, position: u64) -> io::Result<Vec<u8>> {
+        self.get()?.read_to_vec(size, position)
+    }
+
+    fn read_to_vec_nowait(&self, size: usize, position: u64) -> io::Result<Option<Vec<u8>>> {
+        self.was_used.store(true, Ordering::Relaxed);
+        self.if_open()
+            .map_or(Ok(None), |real| real.read_to_vec_nowait(size, position))
+    }
+
     fn drop_cached(&self, bytes: Range<u64>) {
         if let Some(real) = self.if_open() {
             real.drop_cached(bytes);

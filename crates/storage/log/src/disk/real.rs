@@ -11,8 +11,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use klamm_os::file as os;
 use klamm_types::Timestamp;
+use rustix::buffer::spare_capacity;
 use rustix::fs::{FlockOperation, flock, statvfs};
-use rustix::io::Errno;
+use rustix::io::{Errno, pread, retry_on_intr};
 
 use super::shortage::of_open;
 use super::{DirectoryEntry, Disk, DiskFile, EntryKind, OpenMode, Space, direct};
@@ -258,6 +259,22 @@ impl DiskFile for RealFile {
 
     fn read_at_nowait(&self, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>> {
         os::read_cached(&self.file, buffer, position)
+    }
+
+    fn read_to_vec(&self, size: usize, position: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::with_capacity(size);
+        while bytes.len() < size {
+            let position = position + bytes.len() as u64;
+            if retry_on_intr(|| pread(&self.file, spare_capacity(&mut bytes), position))? == 0 {
+                break;
+            }
+        }
+        bytes.truncate(size);
+        Ok(bytes)
+    }
+
+    fn read_to_vec_nowait(&self, size: usize, position: u64) -> io::Result<Option<Vec<u8>>> {
+        os::read_cached_to_vec(&self.file, size, position)
     }
 
     fn drop_cached(&self, bytes: Range<u64>) {

@@ -41,6 +41,12 @@ fn files_behave(disk: &dyn Disk, root: &Path) {
     if let Some(count) = file.read_at_nowait(&mut two, 0).unwrap() {
         assert!(count > 0 && two.starts_with(b"h"));
     }
+    for (size, position, expected) in [(2, 1, &b"eL"[..]), (100, 7, b"!"), (2, 1000, b""), (0, 0, b"")] {
+        assert_eq!(file.read_to_vec(size, position).unwrap(), expected);
+        if let Some(cached) = file.read_to_vec_nowait(size, position).unwrap() {
+            assert_eq!(cached, expected);
+        }
+    }
 
     file.drop_cached(0..8);
     file.set_size(3).unwrap();
