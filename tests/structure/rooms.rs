@@ -8,6 +8,7 @@ use crate::files::{read, root, tracked};
 /// The folders that all others need come first. The `mod.rs` of a folder may use everything in the folder.
 const ROOMS: &[&str] = &[
     "clock",
+    "log_limit",
     "metrics",
     "memory",
     "api",
@@ -45,6 +46,7 @@ const ROOMS: &[&str] = &[
     "partitions/state/roles",
     "partitions/state/share_call",
     "partitions/state/shares",
+    "partitions/state/slow_log",
     "partitions/state/unverified",
     "partitions/state/command",
     "partitions/state/hosted",

@@ -24,8 +24,9 @@ use parking_lot::Mutex;
 use tracing::Level;
 
 use self::changes::{Change, Exchange};
+use crate::LogLimit;
 use crate::context::Client;
-use crate::log_limit::{LogLimit, Repeats};
+use crate::log_repeats::Repeats;
 use crate::net::request::{Answer, Reply, Request};
 
 /// Filters of the log name it.

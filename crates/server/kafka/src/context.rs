@@ -22,12 +22,12 @@ use klamm_types::Moment;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use crate::LogLimit;
 use crate::api::metadata::AutoCreate;
 use crate::api::streams_groups::Attempts;
 use crate::audit::Audit;
 use crate::failed_logins::FailedLogins;
 use crate::fetch_sessions::{Limits, Sessions};
-use crate::log_limit::LogLimit;
 use crate::loggers::LoggerLevels;
 use crate::metrics::Metrics;
 use crate::net::{Budget, Listener};

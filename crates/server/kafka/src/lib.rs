@@ -18,7 +18,7 @@ mod context;
 mod dispatch;
 mod failed_logins;
 mod fetch_sessions;
-mod log_limit;
+mod log_repeats;
 mod loggers;
 mod logins;
 mod metrics;
@@ -34,7 +34,7 @@ mod share_sessions;
 mod topics;
 
 pub use access::{Access, Resource};
-pub use log_limit::LogLimit;
+pub use klamm_broker::log_limit::LogLimit;
 pub use loggers::LoggerLevels;
 pub use logins::Logins;
 pub use metrics::Metrics;

@@ -17,8 +17,8 @@ use klamm_types::Moment;
 use parking_lot::Mutex;
 use ring::hmac;
 
+use crate::LogLimit;
 use crate::failed_logins::FailedLogins;
-use crate::log_limit::LogLimit;
 use crate::metrics::Metrics;
 use crate::passwords::{Passwords, credentials, is_listed};
 use crate::settings::PlainUsers;

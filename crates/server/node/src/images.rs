@@ -13,7 +13,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use klamm_broker::partitions::{Applied, ImageSource, Partitions};
 use klamm_broker::published_image::PublishedImage;
-use klamm_controller::{ControllerClient, MetadataEvent, Workload};
+use klamm_controller::{Controller, ControllerClient, MetadataEvent, Workload};
 use klamm_metadata::Image;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
@@ -22,6 +22,8 @@ use tokio::time::{Instant, timeout_at};
 const WAITING_MAX: usize = 256;
 /// An image is published after this time even if some partition has not applied it, so that the others need not wait.
 const TAKE_UP_MAX: Duration = Duration::from_secs(5);
+/// In a large cluster, applying an entry a second time would take about this long.
+const CONTROLLER_WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// What a node gets from following the metadata.
 pub(crate) struct Following {
@@ -32,8 +34,12 @@ pub(crate) struct Following {
     pub ended: oneshot::Receiver<String>,
 }
 
-/// Starts following, on the current runtime. `partitions` is `None` on a node without the broker role.
-pub(crate) fn start(client: &ControllerClient, partitions: Option<Partitions>) -> Following {
+/// Starts following, on the current runtime. `partitions` and `controller` are `None` on a node without that role.
+pub(crate) fn start(
+    client: &ControllerClient,
+    partitions: Option<Partitions>,
+    controller: Option<Controller>,
+) -> Following {
     let (index_sender, index) = watch::channel(0);
     let (committed, committed_index) = watch::channel(0);
     let (end, ended) = oneshot::channel();
@@ -43,6 +49,7 @@ pub(crate) fn start(client: &ControllerClient, partitions: Option<Partitions>) -
     let follow = Follow {
         follower: client.follow_metadata(0),
         partitions,
+        controller,
         waiting,
         committed,
         image: Image::new(),
@@ -68,12 +75,22 @@ struct Waiting {
 struct Follow {
     follower: klamm_controller::MetadataFollower,
     partitions: Option<Partitions>,
+    controller: Option<Controller>,
     waiting: mpsc::Sender<Waiting>,
     committed: watch::Sender<u64>,
     image: Image,
 }
 
 impl Follow {
+    /// The image that this node's controller has built from the same entry.
+    async fn controllers_image(&self, index: u64, term: u64, workload: Workload) -> Option<Image> {
+        let patience = match workload {
+            Workload::Light => Duration::ZERO,
+            Workload::Heavy => CONTROLLER_WAIT_MAX,
+        };
+        self.controller.as_ref()?.image_at(index, term, patience).await
+    }
+
     /// Runs until the metadata can no longer be followed, and returns the reason.
     async fn run(mut self) -> String {
         while let Some(event) = self.follower.next().await {
@@ -83,7 +100,10 @@ impl Follow {
                     ImageSource::Snapshot
                 }
                 MetadataEvent::Batch { index, term, batch } => {
-                    if let Err(error) = Workload::of(&self.image).run(|| self.image.apply_batch(index, term, &batch)) {
+                    let workload = Workload::of(&self.image);
+                    if let Some(image) = self.controllers_image(index, term, workload).await {
+                        self.image = image;
+                    } else if let Err(error) = workload.run(|| self.image.apply_batch(index, term, &batch)) {
                         return format!("applying entry {index} of the metadata: {error}");
                     }
                     ImageSource::Records

@@ -201,7 +201,7 @@ impl Starting {
         tokio::spawn(grpc::serve(grpc, services, stopping));
         let client = self.controller_client()?;
         let controllers: Arc<dyn Controllers> = Arc::new(QuorumPort(client.clone()));
-        let following = images::start(&client, partitions.cloned());
+        let following = images::start(&client, partitions.cloned(), controller.clone());
         self.watch_for_failure(following.ended, controller.as_ref());
         let parts = Parts {
             client: client.clone(),
@@ -285,6 +285,7 @@ impl Starting {
             flush_threads: budgets.flush_threads,
             journal_bytes: self.config.journal_bytes,
             redirects_consumers: self.config.replica_selector_class.is_some(),
+            slow_request: Duration::from_millis(self.config.slow_request_ms),
             catch_up_disk_percent: self.config.catch_up_disk_percent,
             catch_up_bytes_per_second: self.config.catch_up_bytes_per_second_max,
             compaction_bytes_per_second: self.config.compaction_bytes_per_second_max,

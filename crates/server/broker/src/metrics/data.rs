@@ -8,6 +8,8 @@ crate::metrics! {
     produced_bytes: Counter, "bytes";
     /// Failed produce requests, counted once per partition.
     produce_errors: Counter, "requests";
+    /// Produce requests that took at least `slow_request_ms`, counted once per partition.
+    slow_produces: Counter, "requests";
     /// Idempotent producers that this broker remembers, counted once per replica.
     producers: Gauge, "producers";
     /// Producers forgotten before their expiry, because `producer_memory_bytes_max` was used up.

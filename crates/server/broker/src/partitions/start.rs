@@ -19,6 +19,7 @@ use super::state::hosting::Hosting;
 use super::state::mailbox::Mailbox;
 use super::state::shared::Shared;
 use super::state::shares::Sharing;
+use super::state::slow_log::SlowLog;
 use super::state::threads::{Checks, Threads};
 use super::state::workers::Workers;
 use super::stop::Housekeeper;
@@ -134,6 +135,7 @@ fn make_shared(
         workers: Workers::new(&config, healths),
         checks: Checks::start(workers).map_err(StartError::Threads)?,
         validation: Arc::default(),
+        slow_log: SlowLog::new(config.slow_request),
         streams: Streams {
             identity: RwLock::default(),
             followers: Followers::default(),

@@ -67,6 +67,13 @@ impl Feed {
         self.state.lock().image.clone()
     }
 
+    /// The image, if the given entry is the last one in it. A reader that takes this image need not apply the entry, and
+    /// shares the image's memory.
+    pub fn image_at(&self, index: u64, term: u64) -> Option<Image> {
+        let image = &self.state.lock().image;
+        ((image.applied_index(), image.applied_term()) == (index, term)).then(|| image.clone())
+    }
+
     /// At most `bytes_max` bytes of entries after `index`, but at least one entry if there is any.
     pub fn after(&self, index: u64, bytes_max: usize) -> Next {
         let state = self.state.lock();

@@ -250,6 +250,13 @@ impl Shell {
                 Next::Entries(entries) => {
                     for entry in entries {
                         let (index, term) = (entry.index, entry.term);
+                        // The core must see the first entry of a term, which may end its leadership.
+                        if term == self.core.image().applied_term()
+                            && let Some(image) = self.node.feed.image_at(index, term)
+                        {
+                            self.install(image).await?;
+                            continue;
+                        }
                         let batch = MetadataBatch::decode(entry.batch)
                             .map_err(|source| ShellError::Decode { index, source })?;
                         self.position = index;

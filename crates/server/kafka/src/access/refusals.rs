@@ -6,7 +6,7 @@ use std::time::Instant;
 use klamm_metadata::access::Operation;
 
 use super::Resource;
-use crate::log_limit::Repeats;
+use crate::log_repeats::Repeats;
 
 /// The characters of a resource's name that are logged. A topic's name is not longer.
 const NAME_CHARS: usize = 249;

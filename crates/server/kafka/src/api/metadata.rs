@@ -23,9 +23,9 @@ use klamm_wire::metadata_response::{
 };
 use parking_lot::Mutex;
 
+use crate::LogLimit;
 use crate::access::{Access, Resource};
 use crate::context::Client;
-use crate::log_limit::LogLimit;
 use crate::net::request::{Answer, Request};
 use crate::quotas::Mutations;
 use crate::topics::{self, TopicKey};

@@ -17,8 +17,8 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::LogLimit;
 use crate::context::{Client, Shared};
-use crate::log_limit::LogLimit;
 use crate::loggers::LoggerLevels;
 use crate::metrics::Metrics;
 use crate::prompts::{self, Peer};

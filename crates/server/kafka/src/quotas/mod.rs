@@ -23,7 +23,7 @@ use klamm_types::Moment;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::log_limit::LogLimit;
+use crate::LogLimit;
 use crate::metrics::Metrics;
 use crate::net::Listener;
 

@@ -449,6 +449,9 @@ settings! {
         |text| text.is_empty() || text.strip_prefix("http://").is_some_and(is_host_port);
     /// The fraction of Kafka requests to trace.
     otlp_sampling_ratio: Ratio = Ratio::WHOLE, "", "0 to 1", |_| true;
+    /// A produce request that takes this long is logged with the time of each step, and so is a disk operation. 0 turns
+    /// these lines off.
+    slow_request_ms: u64 = 250, "ms", "0 or more", |_| true;
     /// The log level: error, warn, info, debug, trace, or a per-module filter.
     log_level: String = "info".to_owned(), "", "a filter", |_| true;
     /// The log format.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use klamm_record::Batch;
 use klamm_replication::{Generation, Origin};
-use klamm_types::{ErrorCode, LeaderEpoch, LogStartOffset, Timestamp, TopicPartition};
+use klamm_types::{ErrorCode, LeaderEpoch, LogStartOffset, Moment, Timestamp, TopicPartition};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -20,7 +20,7 @@ use crate::api::{
 use crate::partitions::Partitions;
 use crate::partitions::state::command::{AcceptedAt, ProduceCommand, ProduceReply};
 use crate::partitions::state::health::{Health, Patience, patiently};
-use crate::partitions::state::produce_trace::{self, ProduceTrace};
+use crate::partitions::state::produce_trace::{ProduceTrace, Step};
 use crate::partitions::state::replies::{Outcome, Replies, Reply};
 use crate::partitions::state::workers::Workers;
 use crate::partitions::topic::check;
@@ -131,8 +131,9 @@ impl Partitions {
         let workers = &self.shared.workers;
         let mut tickets = Tickets::with_capacity(requests.len());
         let mut checked = Vec::with_capacity(requests.len());
+        let received = self.shared.clock.moment();
         for request in requests {
-            let mut checking = pin!(self.check(request, &mut tickets));
+            let mut checking = pin!(self.check(request, received, &mut tickets));
             let command = poll_fn(|context| {
                 let command = checking.as_mut().poll(context);
                 if command.is_pending() {
@@ -154,10 +155,10 @@ impl Partitions {
     }
 
     /// Checks a client's batch, and waits for room in its worker's queue. Returns `None` after sending a refusal.
-    async fn check(&self, request: ProduceRequest, tickets: &mut Tickets) -> Option<ProduceCommand> {
+    async fn check(&self, request: ProduceRequest, received: Moment, tickets: &mut Tickets) -> Option<ProduceCommand> {
         let partition = request.partition;
         let done = tickets.add(&self.shared.workers, partition);
-        let mut steps = ProduceTrace::begin();
+        let mut trace = ProduceTrace::begin(received).sampled();
         let Some(settings) = self.shared.hosting.topic_settings(partition.topic) else {
             return self.refuse(done, self.shared.hosting.not_hosted(partition));
         };
@@ -200,7 +201,7 @@ impl Partitions {
             ),
             None => (Origin::Client, None),
         };
-        produce_trace::done(&mut steps, "checks");
+        trace.end(Step::Checks, self.shared.clock.moment());
         let workers = &self.shared.workers;
         let Ok(admission) = workers.admit_produced(partition, accepted.batch.size()).await else {
             return self.refuse(done, self.shared.hosting.not_hosted(partition));
@@ -215,7 +216,7 @@ impl Partitions {
             log_append_time: accepted.log_append_time,
             refusal,
             reply: ProduceReply { accepted: None, done },
-            steps,
+            trace,
             admission,
         })
     }
@@ -247,6 +248,7 @@ impl Partitions {
         let (partition, workers) = (request.partition, &self.shared.workers);
         let mut tickets = Tickets::with_capacity(1);
         let done = tickets.add(workers, partition);
+        let trace = ProduceTrace::begin(self.shared.clock.moment());
         let command = match Batch::parse(request.records) {
             Err(error) => {
                 let error = PartitionError {
@@ -270,7 +272,7 @@ impl Partitions {
                     log_append_time: Timestamp::NONE,
                     refusal: None,
                     reply: ProduceReply { accepted, done },
-                    steps: None,
+                    trace,
                     admission,
                 }),
             },

@@ -198,8 +198,7 @@ pub(crate) struct ProduceCommand {
     /// See [`klamm_replication::Produce::refusal`].
     pub refusal: Option<klamm_types::ErrorCode>,
     pub reply: ProduceReply,
-    /// Set if the request is sampled.
-    pub steps: Option<Box<ProduceTrace>>,
+    pub trace: ProduceTrace,
     #[allow(dead_code, reason = "held until the batch is handled")]
     pub admission: Admission,
 }

@@ -69,6 +69,8 @@ pub struct PartitionsConfig {
     pub tails_bytes_max: usize,
     /// Applies three times: to the replicated batches that this broker has yet to send, to receive, and to write.
     pub replica_bytes_max: usize,
+    /// Writes that take this long are logged; zero: none.
+    pub slow_request: Duration,
     pub checkpoint_interval: Duration,
     pub retention_interval: Duration,
     pub space: SpaceConfig,

@@ -10,7 +10,7 @@ use klamm_log::{CacheDemand, JournalRing};
 use klamm_partition::Flusher;
 use klamm_partition::worker::{Turns, WaitingFetches};
 use klamm_replication::{Effect, Now, RequestId, Role, Throughputs};
-use klamm_types::{BrokerEpoch, Moment, TopicPartition};
+use klamm_types::{BrokerEpoch, Moment, NodeId, TopicPartition};
 use tokio::task::JoinSet;
 
 use crate::partitions::state::command::Command;
@@ -19,6 +19,7 @@ use crate::partitions::state::fetches::FetchCaller;
 use crate::partitions::state::hosted::Hosted;
 use crate::partitions::state::inbox::Inbox;
 use crate::partitions::state::shared::Shared;
+use crate::partitions::state::slow_log::Operation;
 use crate::partitions::state::waiting_pushes::WaitingPushes;
 
 /// Deadlines are rounded up to this, so that several of them share one tick.
@@ -42,6 +43,8 @@ pub(crate) struct Context {
     pub index: usize,
     /// When the current command was started.
     pub now: Now,
+    /// The follower whose acknowledgement the current step handles.
+    pub acknowledging: Option<NodeId>,
     pub flusher: Flusher,
     /// `None` if a thread writes the journal.
     pub ring: Option<WorkerRing>,
@@ -69,6 +72,7 @@ impl Context {
             directory,
             index,
             flusher: Flusher::new(syncs::Limits::default()),
+            acknowledging: None,
             ring: None,
             fetches: WaitingFetches::default(),
             waiting_pushes: WaitingPushes::default(),
@@ -87,7 +91,14 @@ impl Context {
     /// Records that the worker starts a task. Stall detection counts from here.
     pub fn begin(&mut self) {
         self.now = self.shared.clock.now();
-        self.shared.workers.pulses()[self.index].busy(self.now.moment);
+        let pulse = &self.shared.workers.pulses()[self.index];
+        if let Some(since) = pulse.busy_since() {
+            let took = self.now.moment.since(since);
+            self.shared
+                .slow_log
+                .operation(Operation::WorkerCommand, &self.directory.data.path, took);
+        }
+        pulse.busy(self.now.moment);
     }
 
     /// Records that the worker is idle.

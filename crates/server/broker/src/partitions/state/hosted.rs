@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use crate::api::{LeaderHint, PartitionError, PartitionRole, PartitionStatus};
 use crate::partitions::state::command::{Command, DeleteRecordsReply, MirrorCommand, ProduceCommand, ProduceReply};
 use crate::partitions::state::inbox::Admission;
-use crate::partitions::state::produce_trace::ProduceTrace;
+use crate::partitions::state::produce_trace::ProduceTraces;
 use crate::replica_streams::convert::{SubscriptionKey, topic_bytes};
 use crate::replica_streams::followers::FollowerPair;
 use crate::replica_streams::links::LeaderLink;
@@ -107,8 +107,7 @@ pub(crate) struct Hosted {
     /// Batches that the core has not seen yet. Admissions bound their size.
     pub backlog: Backlog<Incoming>,
     pub produces: HashMap<RequestId, PendingProduce>,
-    /// Traces of the sampled produce requests; usually empty.
-    pub traced: Vec<ProduceTrace>,
+    pub traces: ProduceTraces,
     /// Deletions of records that wait for the replicas.
     pub deletions: HashMap<RequestId, DeleteRecordsReply>,
     /// The streams on which each follower's newest subscription arrived.
@@ -162,7 +161,7 @@ impl Hosted {
             replica,
             backlog: Backlog::new(partition.id),
             produces: HashMap::default(),
-            traced: Vec::new(),
+            traces: ProduceTraces::default(),
             deletions: HashMap::default(),
             followers: HashMap::default(),
             link: None,

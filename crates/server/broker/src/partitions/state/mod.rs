@@ -14,6 +14,7 @@ pub(crate) mod replies;
 pub(crate) mod roles;
 pub(crate) mod share_call;
 pub(crate) mod shares;
+pub(crate) mod slow_log;
 pub(crate) mod unverified;
 
 // The messages to a worker.

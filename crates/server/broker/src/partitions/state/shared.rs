@@ -22,6 +22,7 @@ use crate::partitions::state::health::Patience;
 use crate::partitions::state::hosting::Hosting;
 use crate::partitions::state::mailbox::Mailbox;
 use crate::partitions::state::shares::Sharing;
+use crate::partitions::state::slow_log::SlowLog;
 use crate::partitions::state::threads::Checks;
 use crate::partitions::state::unverified::Unverified;
 use crate::partitions::state::workers::Workers;
@@ -54,6 +55,7 @@ pub struct Shared {
     pub(crate) config: PartitionsConfig,
     pub(crate) clock: Clock,
     pub(crate) metrics: Metrics,
+    pub(crate) slow_log: SlowLog,
     /// Never empty. The first directory also holds the quorum.
     pub(crate) directories: Vec<Arc<Directory>>,
     /// The directories that have been offline since the start.

@@ -193,6 +193,7 @@ impl Node {
             tier: None,
             flush_threads: 2,
             journal_bytes: storage.journal_bytes,
+            slow_request: Duration::ZERO,
             catch_up_disk_percent: 50,
             redirects_consumers: false,
             catch_up_bytes_per_second: 100 << 20,

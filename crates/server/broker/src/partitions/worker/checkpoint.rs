@@ -21,6 +21,7 @@ impl Worker {
                 && !hosted.touched
             {
                 log.release_files();
+                hosted.traces.shrink();
                 // The files of the open segment are released once it is synced.
                 self.ctx.flusher.sync(self.ctx.now.moment, partition, &self.slots);
             }

@@ -18,7 +18,6 @@ use crate::partitions::replicate::{credit, push, subscriptions, throttle};
 use crate::partitions::state::command::AcceptedAt;
 use crate::partitions::state::context::Context;
 use crate::partitions::state::hosted::Hosted;
-use crate::partitions::state::produce_trace;
 use crate::partitions::state::unverified::Unverified;
 use crate::partitions::to_controller::requests::{Damage, ReplaceRequest};
 use crate::partitions::write::{append, deletions, unflushed};
@@ -41,6 +40,10 @@ pub(super) fn step(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, event:
     {
         note_shortage(ctx);
     }
+    ctx.acknowledging = match &event {
+        Event::Acknowledged(acknowledgement) => Some(acknowledgement.follower),
+        _ => None,
+    };
     let mut effects = std::mem::take(&mut ctx.effects);
     klamm_partition::step(&mut Step { ctx, hosted, log }, event, &mut effects);
     ctx.effects = effects;
@@ -184,13 +187,7 @@ fn complete_produce(ctx: &Context, hosted: &mut Hosted, request: RequestId, resu
     let Some(pending) = hosted.produces.remove(&request) else {
         return;
     };
-    if !hosted.traced.is_empty() {
-        produce_trace::completed(
-            &mut hosted.traced,
-            request,
-            result.as_ref().err().map(|error| error.code),
-        );
-    }
+    finish_trace(ctx, hosted, request, result.as_ref().err().map(|error| error.code));
     let answer = match result {
         Ok(produced) => Ok(Produced {
             log_append_time: match produced.log_append_time {
@@ -217,6 +214,18 @@ fn complete_produce(ctx: &Context, hosted: &mut Hosted, request: RequestId, resu
         }
     };
     pending.reply.done.send(answer);
+}
+
+fn finish_trace(ctx: &Context, hosted: &mut Hosted, request: RequestId, error: Option<ErrorCode>) {
+    let (shared, now) = (&ctx.shared, ctx.now.moment);
+    let Some(trace) = hosted.traces.answered(request, hosted.replica.may_defer_writes(), now) else {
+        return;
+    };
+    if shared.slow_log.is_slow(trace.total()) {
+        shared.metrics.slow_produces.add(1);
+        shared.slow_log.produce(&hosted.name, &trace, ctx.acknowledging, error);
+    }
+    trace.export(&shared.clock, &hosted.name, error);
 }
 
 fn alter_partition(ctx: &Context, hosted: &Hosted, alter: AlterPartition) -> Option<Event> {

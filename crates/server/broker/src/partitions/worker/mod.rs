@@ -35,7 +35,6 @@ use crate::partitions::state::command::{Applying, Command, DeleteRecordsCommand,
 use crate::partitions::state::context::Context;
 use crate::partitions::state::directory::Directory;
 use crate::partitions::state::hosted::{Incoming, PendingProduce, Slot, Slots};
-use crate::partitions::state::produce_trace;
 use crate::partitions::state::shared::Shared;
 use crate::partitions::upkeep::{compaction, retention};
 use crate::partitions::write::deletions;
@@ -272,9 +271,9 @@ impl Worker {
                     false => event,
                 };
                 if let Event::FlushedTo { offset, .. } = &event
-                    && !hosted.traced.is_empty()
+                    && hosted.replica.may_defer_writes()
                 {
-                    produce_trace::flushed(&mut hosted.traced, *offset);
+                    hosted.traces.flushed(*offset, self.ctx.now.moment);
                 }
                 effects::step(&mut self.ctx, hosted, log, event);
                 self.start_cut(partition);
@@ -382,7 +381,7 @@ impl Worker {
                     log_append_time,
                     refusal,
                     reply,
-                    steps,
+                    trace,
                     admission,
                     ..
                 } = produce;
@@ -415,14 +414,8 @@ impl Worker {
                     disk_full,
                     refusal,
                 };
-                if let Some(mut steps) = steps {
-                    steps.taken(request, &hosted.name);
-                    hosted.traced.push(*steps);
-                }
+                hosted.traces.taken(request, trace, self.ctx.now.moment);
                 effects::step(&mut self.ctx, hosted, log, Event::Produce(Box::new(produce)));
-                if !hosted.traced.is_empty() {
-                    produce_trace::appended(&mut hosted.traced, request, log.log_end_offset());
-                }
                 self.start_cut(partition);
                 drop(admission);
             }

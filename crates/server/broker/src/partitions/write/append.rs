@@ -43,6 +43,9 @@ pub(crate) fn append(
         Ok(appended) => {
             ctx.shared.metrics.appends.add(1);
             ctx.shared.metrics.appended_bytes.add(appended.bytes as u64);
+            hosted
+                .traces
+                .appended(appended.log_end_offset, || ctx.shared.clock.moment());
             note_local_write(ctx, hosted);
             ctx.touch(hosted);
             Event::AppendWritten { append }

@@ -14,20 +14,21 @@ use crate::partitions::state::command::Command;
 use crate::partitions::state::context::Context;
 use crate::partitions::state::directory::Directory;
 use crate::partitions::state::shared::Shared;
+use crate::partitions::state::slow_log::Operation;
 use crate::partitions::state::threads::Flushing;
 
 pub(crate) fn start(ctx: &mut Context, job: DiskJob) {
     match job {
         DiskJob::Round(write) => ring::start(ctx, write),
         DiskJob::Flush(order, _) => {
-            let (shared, inbox) = (Arc::clone(&ctx.shared), ctx.inbox());
+            let (shared, directory, inbox) = (Arc::clone(&ctx.shared), ctx.directory.number, ctx.inbox());
             let flushing = Flushing { job, inbox };
             match order.lane {
                 Lane::InSync => ctx
                     .directory
                     .threads
                     .flushes
-                    .submit_owed(move || run(&shared, flushing)),
+                    .submit_owed(move || run(&shared, &shared.directories[directory], flushing)),
                 Lane::CatchUp => in_rounds(&shared, &ctx.directory, |rounds, now| rounds.add(flushing, now)),
             }
         }
@@ -41,10 +42,14 @@ pub(crate) fn start(ctx: &mut Context, job: DiskJob) {
     }
 }
 
-fn run(shared: &Shared, flushing: Flushing) {
+fn run(shared: &Shared, directory: &Directory, flushing: Flushing) {
     let begun = Instant::now();
     let result = flushing.job.run();
-    shared.metrics.flush_seconds.observe(begun.elapsed());
+    let took = begun.elapsed();
+    shared.metrics.flush_seconds.observe(took);
+    shared
+        .slow_log
+        .operation(Operation::SegmentSync, &directory.data.path, took);
     // The worker may have ended.
     let _ = flushing.inbox.push(Command::Flushed(Box::new(result)));
 }
@@ -59,7 +64,7 @@ fn in_rounds(
     for flushing in begins {
         let (shared, here) = (Arc::clone(shared), Arc::clone(directory));
         directory.threads.flushes.submit_owed(move || {
-            run(&shared, flushing);
+            run(&shared, &here, flushing);
             let pause = here.threads.catch_up_flushes.lock().ended(Instant::now());
             if let Some(pause) = pause {
                 let number = here.number;

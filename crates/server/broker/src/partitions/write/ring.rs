@@ -13,6 +13,7 @@ use crate::pace::background::BackgroundPace;
 use crate::partitions::state::command::Command;
 use crate::partitions::state::context::{Context, WorkerRing};
 use crate::partitions::state::shared::Shared;
+use crate::partitions::state::slow_log::Operation;
 
 fn ring(ctx: &Context) -> io::Result<WorkerRing> {
     let ring = JournalRing::new()?;
@@ -74,9 +75,15 @@ fn ended(shared: &Shared, worker: usize) {
         let now = shared.clock.moment();
         let took = now.since(begun);
         shared.metrics.flush_seconds.observe(took);
-        if BackgroundPace::is_held_up(took) {
-            let mut directories = shared.directories.iter();
-            if let Some(directory) = directories.find(|directory| directory.workers.contains(&worker)) {
+        if let Some(directory) = shared
+            .directories
+            .iter()
+            .find(|directory| directory.workers.contains(&worker))
+        {
+            shared
+                .slow_log
+                .operation(Operation::JournalWrite, &directory.data.path, took);
+            if BackgroundPace::is_held_up(took) {
                 directory.threads.background_pace.lock().held_up(now);
             }
         }
