@@ -27,6 +27,8 @@ class Case:
     size: int = 1024
     rate: int = 0
     linger: str = "5ms"
+    # 0 is the client's default.
+    batch_bytes: int = 0
     # A codec also makes the values look like JSON.
     compression: str | None = None
     producers: int = 1

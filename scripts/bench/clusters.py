@@ -73,8 +73,8 @@ class System:
     kafka_settings: tuple[str, ...] = ()
 
     @contextlib.contextmanager
-    def start(self) -> Iterator[Cluster]:
-        with tempfile.TemporaryDirectory() as folder:
+    def start(self, data: str = "") -> Iterator[Cluster]:
+        with contextlib.nullcontext(data) if data else tempfile.TemporaryDirectory() as folder:
             certificates = Certificates.make(self.klamm, folder) if self.tls else None
             start = self._start_klamm if self.program else self._start_kafka
             with start(folder, certificates) as (bootstrap, pids, with_scram):

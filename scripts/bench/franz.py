@@ -5,7 +5,7 @@ import os
 import shutil
 import subprocess
 
-from bench.cases import Case
+from bench.cases import Case, Question
 from bench.clusters import HERE, Cluster, Report
 
 WARM_UP_WINDOWS_MAX = 12
@@ -33,8 +33,12 @@ def measure(case: Case, cluster: Cluster, topic: str, window_seconds: float, sec
     if case.producers > 1:
         # Without keys, all producers would visit the partitions in step.
         command += ["-keys", str(KEYS)]
+    if case.batch_bytes:
+        command += ["-batch-bytes", str(case.batch_bytes)]
     if case.compression:
         command += ["-json", "-compression", case.compression]
+    if case.question is Question.LATENCY:
+        command += ["-sync-in", cluster.folder]
     if login:
         command += ["-scram", f"{login.user}:{login.password}"]
     if cluster.certificates:

@@ -41,13 +41,17 @@ PERCENTILES: Columns = {
     "p50 ms": lambda report: _latency(report).get("p50"),
     "p99 ms": lambda report: _latency(report).get("p99"),
 }
+TAIL: Columns = {
+    "p99.9 ms": lambda report: _latency(report).get("p999"),
+    "bare sync p99.9 ms": lambda report: report.get("bare_sync_ms", {}).get("p999"),
+}
 CPU: Columns = {"CPU s/GB": lambda report: report["brokers"]["cpu_seconds_per_gigabyte"]}
 MEMORY: Columns = {"MiB per broker": lambda report: max(report["brokers"]["rss_mib"])}
 COMMITS: Columns = {"commits/s": lambda report: report.get("commits_per_second")}
 STEAL: Columns = {"steal %": lambda report: report["steal_percent"]}
 COLUMNS: dict[Question, Columns] = {
     Question.THROUGHPUT: {**RATE, "% of disk": _disk_percent, **CPU, **MEMORY, **STEAL},
-    Question.LATENCY: {**PERCENTILES, **RATE, **CPU, **MEMORY, **STEAL},
+    Question.LATENCY: {**PERCENTILES, **TAIL, **RATE, **CPU, **MEMORY, **STEAL},
     Question.TRANSACTIONS: {**COMMITS, **PERCENTILES, **RATE, **STEAL},
     Question.IDLE: {"% of a core": lambda report: statistics.mean(report["brokers"]["cpu_percent"]), **MEMORY},
 }

@@ -40,6 +40,7 @@ type options struct {
 	brokers     string
 	topic       string
 	bytes       int
+	batchBytes  int
 	rate        float64
 	records     int
 	keys        int
@@ -50,6 +51,7 @@ type options struct {
 	pids        []int
 	tls         *tls.Config
 	latencies   string
+	syncIn      string
 	producers   int
 	groups      int
 	json        bool
@@ -64,6 +66,7 @@ func parse(arguments []string) (options, error) {
 	flags.StringVar(&o.brokers, "brokers", "localhost:9092", "HOST:PORT of one or more brokers, separated by commas")
 	flags.StringVar(&o.topic, "topic", "franz-bench", "the topic, which must exist")
 	flags.IntVar(&o.bytes, "bytes", 1024, "the size of a record's value")
+	flags.IntVar(&o.batchBytes, "batch-bytes", 1_000_012, "the largest batch")
 	flags.Float64Var(&o.rate, "rate", 0, "records per second; 0 is full speed")
 	flags.IntVar(&o.records, "records", 1_000_000, "for read and fill: how many records the topic gets")
 	flags.IntVar(&o.keys, "keys", 0, "each record gets one of so many keys, at random; 0 is no key")
@@ -77,6 +80,7 @@ func parse(arguments []string) (options, error) {
 	flags.IntVar(&o.warmUpsMax, "warm-ups-max", 1, "repeats the warm-up until the cluster is steady, at most this many times")
 	flags.DurationVar(&o.time, "time", 15*time.Second, "the time of the measurement; SIGINT ends it earlier")
 	flags.StringVar(&o.latencies, "latencies", "", "for produce: a file that gets the time and latency of each acknowledgement, in µs")
+	flags.StringVar(&o.syncIn, "sync-in", "", "a directory in which a bare sync loop runs during the measurement")
 	flags.StringVar(&pids, "pids", "", "the processes of the brokers, separated by commas")
 	flags.StringVar(&ca, "ca", "", "a PEM file with the CAs of the brokers; with it, connections use TLS")
 	if err := flags.Parse(arguments); err != nil {

@@ -60,6 +60,7 @@ func startProducer(o options, m *meter, records int) (*producer, error) {
 			kgo.RecordPartitioner(partitioner),
 			kgo.ProducerBatchCompression(o.compression),
 			kgo.ProducerLinger(o.linger),
+			kgo.ProducerBatchMaxBytes(int32(o.batchBytes)),
 			kgo.WithHooks(m),
 		)
 		if err != nil {

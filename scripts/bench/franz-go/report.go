@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"os"
 	"os/signal"
 	"sync"
@@ -24,6 +25,7 @@ type report struct {
 	CompressedShare float64  `json:"compressed_share,omitempty"`
 	Latency         *latency `json:"latency_ms,omitempty"`
 	EndToEnd        *latency `json:"end_to_end_ms,omitempty"`
+	BareSync        *latency `json:"bare_sync_ms,omitempty"`
 	Batches         int64    `json:"batches,omitempty"`
 	Requests        int64    `json:"requests,omitempty"`
 	Brokers         *usage   `json:"brokers,omitempty"`
@@ -141,6 +143,7 @@ func (m *meter) measure(o options) (report, error) {
 	if err != nil {
 		return report{}, err
 	}
+	endSyncLoop := startSyncLoop(o.syncIn)
 	began := time.Now()
 	m.run(true)
 	wait(o.time)
@@ -148,7 +151,9 @@ func (m *meter) measure(o options) (report, error) {
 	seconds := time.Since(began).Seconds()
 	bytes := m.acknowledged.total * int64(o.bytes)
 	usage, err := before.until(bytes, m.batches)
+	bareSync, syncErr := endSyncLoop()
 	return report{
+		BareSync:                    bareSync,
 		Seconds:                     seconds,
 		WarmUpSeconds:               began.Sub(started).Seconds(),
 		RecordsPerSecond:            float64(m.acknowledged.total) / seconds,
@@ -160,5 +165,5 @@ func (m *meter) measure(o options) (report, error) {
 		Batches:                     m.batches,
 		Requests:                    m.requests,
 		Brokers:                     usage,
-	}, err
+	}, errors.Join(err, syncErr)
 }

@@ -26,7 +26,6 @@ pub enum Preset {
 /// A preset, and single values that override it. The default is this machine's loopback device and disk, without limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, clap::Args)]
 #[command(next_help_heading = "Environment")]
-#[group(conflicts_with = "signal_with")]
 pub struct Environment {
     /// Run the faults in a typical deployment. The following flags override its values.
     #[arg(long = "environment", value_name = "NAME")]

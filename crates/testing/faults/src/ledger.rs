@@ -1,6 +1,7 @@
 //! The observations of a run: the judge's findings, and when each partition took and returned records.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use klamm_verify::{Audiences, Ending, Event, Judge, Limits, Outcome, Reader, Recorder, Value, Verdict};
@@ -81,6 +82,25 @@ impl Ledger {
         let inner = self.0.lock();
         let times = inner.partitions.values().flat_map(|times| &times.acknowledged);
         times.filter(|at| **at >= from && **at < to).count()
+    }
+
+    /// The acknowledgements of some partitions in each `step` of a period.
+    pub fn timeline(&self, partitions: &[i32], period: Range<Duration>, step: Duration) -> Vec<u32> {
+        let slot = |at: Duration| ((at - period.start).as_nanos() / step.as_nanos()) as usize;
+        let mut counts = vec![0; slot(period.end)];
+        let inner = self.0.lock();
+        let partitions = partitions
+            .iter()
+            .filter_map(|partition| inner.partitions.get(partition));
+        for &at in partitions
+            .flat_map(|times| &times.acknowledged)
+            .filter(|&&at| at >= period.start)
+        {
+            if let Some(count) = counts.get_mut(slot(at)) {
+                *count += 1;
+            }
+        }
+        counts
     }
 
     /// Every partition, as its producers and its reader saw it.

@@ -55,7 +55,7 @@ pub use node_clock::faketime_for;
 pub use node_disk::SmallDisk;
 pub use node_limits::MemoryLimit;
 pub use queue::{HolderArgs, run_holder};
-pub use record::{Counts, Line, Seen, Summary, summaries};
+pub use record::{Counts, Line, Seen, Start, Summary, summaries};
 pub use results::{page, table};
 pub use run::run;
 pub use testbed::{BEHIND_BYTES, Setup, Testbed};

@@ -3,6 +3,7 @@
 // A run is one future that holds all others.
 #![recursion_limit = "256"]
 
+mod disks;
 mod runs;
 mod space;
 
@@ -43,6 +44,9 @@ enum Command {
     /// Run a queue consumer in its own process, which holds its records.
     #[command(hide = true)]
     Holder(HolderArgs),
+    /// Mount emulated disks for a benchmark.
+    #[command(hide = true)]
+    Disks(disks::DisksArgs),
     /// Summarise recorded runs as a Markdown page.
     Page(Records),
     /// Summarise recorded runs as tab-separated values.
@@ -77,6 +81,7 @@ fn main() -> ExitCode {
 fn perform(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::List => list(),
+        Command::Disks(args) => disks::serve(&args),
         Command::Page(records) => put(&page(&records.read()?)),
         Command::Table(records) => put(&table(&records.read()?)),
         Command::Client(args) => runtime()?.block_on(run_client(args)),

@@ -29,6 +29,8 @@ pub struct Line {
     pub machine: String,
     /// The load average over the last minute of the run.
     pub load: f64,
+    /// The share of the run's CPU time that a virtual machine's host gave to other guests.
+    pub steal_percent: Option<f64>,
     pub seconds: f64,
     /// Why the run was aborted, if it was.
     pub failed: Option<String>,
@@ -53,6 +55,9 @@ pub struct Seen {
     /// Other measurements, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub figures: BTreeMap<String, Vec<f64>>,
+    /// The acknowledgements of the affected partitions per 100 ms, starting 2 s before the fault.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub timeline: Vec<u32>,
     /// The first anomalies of each kind.
     pub examples: Vec<String>,
 }
@@ -95,9 +100,42 @@ pub fn ms(duration: Duration) -> f64 {
     (duration.as_secs_f64() * 10_000.0).round() / 10.0
 }
 
+/// The start of a run.
+#[derive(Clone, Copy, Debug)]
+pub struct Start {
+    time: SystemTime,
+    ticks: Option<[u64; 8]>,
+}
+
+impl Start {
+    pub fn now() -> Start {
+        Start {
+            time: SystemTime::now(),
+            ticks: cpu_ticks(),
+        }
+    }
+
+    fn steal_percent(self) -> Option<f64> {
+        let (before, now) = (self.ticks?, cpu_ticks()?);
+        let used: [u64; 8] = std::array::from_fn(|kind| now[kind].saturating_sub(before[kind]));
+        Some((1000 * used[7]).checked_div(used.iter().sum())? as f64 / 10.0)
+    }
+}
+
+/// The machine's CPU time by kind. The last kind is steal time.
+fn cpu_ticks() -> Option<[u64; 8]> {
+    let text = std::fs::read_to_string("/proc/stat").ok()?;
+    let ticks = text.split_whitespace().skip(1).map_while(|ticks| ticks.parse().ok());
+    ticks.take(8).collect::<Vec<u64>>().try_into().ok()
+}
+
 impl Line {
+    pub fn is_of(&self, system: &str, fault: &str, environment: &str) -> bool {
+        self.system == system && self.fault == fault && self.environment == environment
+    }
+
     /// For a run that has just ended.
-    pub fn new(system: &str, fault: &Fault, round: usize, begun: SystemTime, outcome: &anyhow::Result<Seen>) -> Line {
+    pub fn new(system: &str, fault: &Fault, round: usize, begun: Start, outcome: &anyhow::Result<Seen>) -> Line {
         Line {
             system: system.to_owned(),
             environment: String::new(),
@@ -105,11 +143,13 @@ impl Line {
             fault: fault.name.to_owned(),
             round,
             at_ms: begun
+                .time
                 .duration_since(UNIX_EPOCH)
                 .map_or(0, |since| since.as_millis() as u64),
             machine: machine(),
             load: load(),
-            seconds: ms(begun.elapsed().unwrap_or_default()) / 1000.0,
+            steal_percent: begun.steal_percent(),
+            seconds: ms(begun.time.elapsed().unwrap_or_default()) / 1000.0,
             failed: outcome.as_ref().err().map(|error| format!("{error:#}")),
             seen: outcome.as_ref().cloned().unwrap_or_default(),
         }
@@ -118,7 +158,9 @@ impl Line {
     pub fn append(&self, path: &Path) -> anyhow::Result<()> {
         let file = OpenOptions::new().create(true).append(true).open(path);
         let mut file = file.with_context(|| format!("opening {}", path.display()))?;
-        writeln!(file, "{}", serde_json::to_string(self)?).with_context(|| format!("writing {}", path.display()))
+        // One write, so that an interrupted run leaves no partial line.
+        file.write_all((serde_json::to_string(self)? + "\n").as_bytes())
+            .with_context(|| format!("writing {}", path.display()))
     }
 
     /// Reads all lines of a file.
@@ -322,6 +364,7 @@ mod tests {
             load: 0.5,
             seconds: 9.0,
             failed: failed.map(str::to_owned),
+            steal_percent: None,
             seen: Seen {
                 write_gaps_ms: vec![gap],
                 counts: Counts {

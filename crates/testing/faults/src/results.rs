@@ -12,7 +12,7 @@ use klamm_verify::GapSummary;
 use crate::catalogue::{CHECKLIST, Entry, chosen, faults};
 use crate::record::{Counts, Line, Summary, between, ms, summaries};
 
-const COLUMNS: [&str; 19] = [
+const COLUMNS: [&str; 20] = [
     "number",
     "scenario",
     "expected",
@@ -32,6 +32,7 @@ const COLUMNS: [&str; 19] = [
     "load average",
     "environment",
     "healthy brokers fenced",
+    "steal %",
 ];
 const FAULT_COLUMN: usize = 3;
 
@@ -87,7 +88,7 @@ fn row(entry: &Entry, one: &Summary, lines: &[Line]) -> Row {
     let runs = || {
         lines
             .iter()
-            .filter(|line| line.system == one.system && line.fault == one.fault && line.environment == one.environment)
+            .filter(|line| line.is_of(&one.system, &one.fault, &one.environment))
     };
     // The targets are Klamm's own, so other systems neither meet nor miss them.
     let fault = chosen(&one.fault)
@@ -99,7 +100,13 @@ fn row(entry: &Entry, one: &Summary, lines: &[Line]) -> Row {
         Some(false) => "no",
         None => "",
     };
-    let loads: Vec<f64> = runs().map(|line| line.load).collect();
+    let range = |values: Vec<f64>| {
+        if values.is_empty() {
+            String::new()
+        } else {
+            between(&values)
+        }
+    };
     [
         entry.number.to_string(),
         entry.happens.to_owned(),
@@ -117,13 +124,10 @@ fn row(entry: &Entry, one: &Summary, lines: &[Line]) -> Row {
         other_measurements(one),
         distinct(runs().map(|line| day(line.at_ms))),
         distinct(runs().map(|line| line.machine.clone())),
-        if loads.is_empty() {
-            String::new()
-        } else {
-            between(&loads)
-        },
+        range(runs().map(|line| line.load).collect()),
         one.environment.clone(),
         one.healthy_fenced.map_or_else(String::new, |count| count.to_string()),
+        range(runs().filter_map(|line| line.steal_percent).collect()),
     ]
 }
 
@@ -184,6 +188,7 @@ mod tests {
             load: 0.5,
             seconds: 9.0,
             failed: None,
+            steal_percent: Some(1.5),
             seen: Seen {
                 write_gaps_ms: vec![80.0, 420.0],
                 counts: Counts {
@@ -206,7 +211,7 @@ mod tests {
             let row = format!(
                 "| 1 | a partition leader is killed | writes continue on another replica | `kill-leader` | {system} \
                  | 1 | 0 | 1234 | 3 | 7 | 80 / 420 / 420 ms | {target} | 2 lost; 1 torn; worst second % 85.5 to 91.0 \
-                 | 2026-03-01 | Linux | 0.5 |  |  |\n"
+                 | 2026-03-01 | Linux | 0.5 |  |  | 1.5 |\n"
             );
             assert!(page.contains(&row), "{page}");
         }

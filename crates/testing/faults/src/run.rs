@@ -15,7 +15,7 @@ use crate::fault::{FOURTH_BROKER, Fault, Loss, Shape, Target};
 use crate::ledger::Ledger;
 use crate::loss::allowed;
 use crate::record::{Counts, Seen, ms};
-use crate::steps::{Hit, Steps};
+use crate::steps::{Done, Hit, Steps};
 use crate::testbed::Testbed;
 use crate::wait::{in_sync, steady};
 use crate::workloads::Workloads;
@@ -27,6 +27,9 @@ const STEADY_WITH_SEGMENTS: u64 = 1300;
 const WARM_UP_PIECE: u64 = 100;
 /// How often a member of the group leaves and rejoins.
 const REJOIN: Duration = Duration::from_secs(2);
+const TIMELINE_BEFORE: Duration = Duration::from_secs(2);
+const TIMELINE_AFTER: Duration = Duration::from_secs(14);
+const TIMELINE_STEP: Duration = Duration::from_millis(100);
 
 /// Runs a fault once against a healthy cluster, and leaves it healthy.
 ///
@@ -44,11 +47,8 @@ pub async fn run(fault: &Fault, testbed: &mut Testbed, round: usize) -> anyhow::
     let mut run = Run::start(load, ledger.clone()).await.context("starting the load")?;
     let admin = run.client().admin();
     in_sync(&admin, &topic).await?;
-    let (first, after) = (warm_up(fault, testbed), testbed.steady.div_ceil(3));
-    // Each piece has its own timeout, because a low rate needs minutes to fill several segments.
-    for done in (0..first).step_by(WARM_UP_PIECE as usize) {
-        steady(&run, WARM_UP_PIECE.min(first - done), "the load did not become steady").await?;
-    }
+    warm_up(fault, testbed, &run).await?;
+    let after = testbed.steady.div_ceil(3);
     let mut workloads = Workloads::start(fault, &run).await?;
     let victims = coordinator(fault.target, &admin, &topic, &mut workloads)
         .await?
@@ -66,6 +66,7 @@ pub async fn run(fault: &Fault, testbed: &mut Testbed, round: usize) -> anyhow::
     let mut done = steps.finish(fault.loss).await?;
     let over = run.elapsed();
     steady(&run, after, "the cluster recovered, but writes did not continue").await?;
+    let timeline = timeline(testbed, &run, &ledger, &done).await;
     let mut verdict = read_everything(&mut run, &ledger).await?;
     let partitions = ledger.partitions();
     let missing = allowed(fault.loss, &partitions, &done.facts)?;
@@ -99,16 +100,35 @@ pub async fn run(fault: &Fault, testbed: &mut Testbed, round: usize) -> anyhow::
         counts: Counts::new(&verdict, missing),
         healthy_fenced: fenced.map(|(before, after)| after.difference(&before).count()),
         figures,
+        timeline,
         examples: verdict.examples.iter().map(ToString::to_string).collect(),
     })
 }
 
-/// The acknowledgements that each partition needs before the fault.
-fn warm_up(fault: &Fault, testbed: &Testbed) -> u64 {
-    match fault.configs.iter().any(|(name, _)| *name == "segment.bytes") {
+/// Waits for the acknowledgements that each partition needs before the fault.
+async fn warm_up(fault: &Fault, testbed: &Testbed, run: &Run) -> anyhow::Result<()> {
+    let needed = match fault.configs.iter().any(|(name, _)| *name == "segment.bytes") {
         true => testbed.steady.max(STEADY_WITH_SEGMENTS),
         false => testbed.steady,
+    };
+    // Each piece has its own timeout, because a low rate needs minutes to fill several segments.
+    for done in (0..needed).step_by(WARM_UP_PIECE as usize) {
+        steady(run, WARM_UP_PIECE.min(needed - done), "the load did not become steady").await?;
     }
+    if testbed.records_timeline {
+        tokio::time::sleep(TIMELINE_BEFORE).await;
+    }
+    Ok(())
+}
+
+/// Keeps the load running until the timeline is complete. Empty unless the testbed records one.
+async fn timeline(testbed: &Testbed, run: &Run, ledger: &Ledger, done: &Done) -> Vec<u32> {
+    let Some((at, partitions)) = done.first_blow().filter(|_| testbed.records_timeline) else {
+        return Vec::new();
+    };
+    let period = at.saturating_sub(TIMELINE_BEFORE)..at + TIMELINE_AFTER;
+    tokio::time::sleep((period.end + TIMELINE_STEP).saturating_sub(run.elapsed())).await;
+    ledger.timeline(partitions, period, TIMELINE_STEP)
 }
 
 /// The victim, if the target is a coordinator. Coordinators exist only under load.

@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::SystemTime;
 
 use anyhow::{Context, bail, ensure};
 use klamm_faults::{
     BEHIND_BYTES, Cluster, Environment, Fault, Foreign, Line, Loss, MemoryLimit, Need, Peer, Program, Seen, Setup,
-    Shape, Step, Testbed, chosen, faketime_for, faults as all_faults, network, summaries,
+    Shape, Start, Step, Testbed, chosen, faketime_for, faults as all_faults, network, summaries,
 };
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -41,6 +40,12 @@ pub struct RunArgs {
     /// Append each run to this file, as a line of JSON.
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
+    /// Skip the runs that the record already has of this build, in this environment. Failed runs are not repeated.
+    #[arg(long, requires = "record")]
+    resume: bool,
+    /// Record the affected partitions' writes per 100 ms, from 2 s before the fault until 14 s after it.
+    #[arg(long, requires = "record")]
+    timeline: bool,
     /// The binary that the nodes run [default: klamm, in the same folder as this program].
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
@@ -60,7 +65,7 @@ pub struct RunArgs {
     /// Test the running cluster at --bootstrap instead of starting one. It needs three nodes, each a broker and a
     /// controller. This command sends $SIGNAL to node $NODE, for example `docker kill --signal $SIGNAL
     /// klamm_klamm-${NODE}_1`.
-    #[arg(long, value_name = "COMMAND", requires_all = ["start_with", "bootstrap"], conflicts_with_all = ["settings", "folder", "peer"])]
+    #[arg(long, value_name = "COMMAND", requires_all = ["start_with", "bootstrap"], conflicts_with_all = ["settings", "folder", "peer", "Environment"])]
     signal_with: Option<String>,
     /// The command that restarts node $NODE after it has exited.
     #[arg(long, value_name = "COMMAND", requires = "signal_with")]
@@ -117,10 +122,15 @@ pub async fn all(args: RunArgs, network: Result<(), String>) -> anyhow::Result<b
         Some(format!("{} ({reason})", fault.name))
     };
     let skipped: Vec<String> = skipped.iter().filter_map(with_reason).collect();
+    let recorded = match &args.record {
+        Some(path) if args.resume && path.exists() => Line::read(path)?,
+        _ => Vec::new(),
+    };
     let folder = std::env::temp_dir().join(format!("klamm-faults-{}", std::process::id()));
     let runs = Arc::new(Runs {
         folder: args.folder.clone().unwrap_or(folder),
         args,
+        recorded,
         system,
         program,
         failed: AtomicUsize::new(0),
@@ -270,6 +280,8 @@ fn missing(fault: &Fault, args: &RunArgs, program: &Program, network: &Result<()
 /// What the runs of all faults share.
 struct Runs {
     args: RunArgs,
+    /// With `--resume`, the runs of earlier invocations.
+    recorded: Vec<Line>,
     system: String,
     program: Program,
     /// Holds a folder for each fault.
@@ -284,17 +296,22 @@ impl Runs {
     /// Runs a fault as often as asked, and notes whether it passed.
     async fn of(&self, fault: &Fault) -> anyhow::Result<()> {
         let folder = self.folder.join(fault.name);
-        let (mut lines, mut testbed, mut failed_run) = (Vec::new(), None, None);
-        let mut no_room = None;
-        for round in 0..self.args.runs_of(fault) {
+        let environment = self.args.environment_name();
+        let recorded = self
+            .recorded
+            .iter()
+            .filter(|line| line.is_of(&self.system, fault.name, &environment));
+        let mut lines: Vec<Line> = recorded.cloned().collect();
+        let (mut testbed, mut failed_run, mut no_room) = (None, None, None);
+        for round in lines.len()..self.args.runs_of(fault) {
             if let Err(error) = self.ensure_room(fault, &folder) {
                 no_room = Some(error);
                 break;
             }
-            let begun = SystemTime::now();
+            let begun = Start::now();
             let outcome = self.once(fault, &folder, round, &mut testbed).await;
             let line = Line {
-                environment: self.args.environment_name(),
+                environment: environment.clone(),
                 ..Line::new(&self.system, fault, round, begun, &outcome)
             };
             eprintln!("{line}");
@@ -365,6 +382,7 @@ impl Runs {
         if let Some(acknowledgements) = self.args.steady {
             testbed.steady = acknowledgements;
         }
+        testbed.records_timeline = self.args.timeline;
         let load = self.args.rate.or(fault.load);
         klamm_faults::run(&Fault { load, ..*fault }, testbed, round).await
     }

@@ -47,6 +47,11 @@ pub struct Done {
 }
 
 impl Done {
+    /// The time of the first blow, and the partitions that it affected.
+    pub fn first_blow(&self) -> Option<(Duration, &[i32])> {
+        self.blows.first().map(|blow| (blow.at, &blow.partitions[..]))
+    }
+
     /// The gaps of every affected partition, for each blow in turn.
     pub fn gaps(&self, ledger: &Ledger) -> Vec<Gaps> {
         let ends = self.blows.iter().skip(1).map(|next| next.at).chain([Duration::MAX]);

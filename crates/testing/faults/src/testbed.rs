@@ -53,6 +53,8 @@ pub struct Testbed {
     pub behind_bytes: u64,
     /// Acknowledgements that each partition needs before a fault; a third as many are needed at the end.
     pub steady: u64,
+    /// Whether runs last long enough to fill [`crate::Seen::timeline`].
+    pub records_timeline: bool,
     shape: Shape,
     mounts: Mounts,
     network: Option<Net>,
@@ -165,6 +167,7 @@ impl Testbed {
             security,
             behind_bytes: BEHIND_BYTES,
             steady: STEADY,
+            records_timeline: false,
             shape: fault.shape,
             _memory_limits: memory_limits,
             mounts,
@@ -179,6 +182,7 @@ impl Testbed {
             security: Security::default(),
             behind_bytes: BEHIND_BYTES,
             steady: STEADY,
+            records_timeline: false,
             shape: Shape::Combined,
             _memory_limits: Vec::new(),
             mounts: Mounts::default(),

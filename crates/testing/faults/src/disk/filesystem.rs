@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use fuser::{
@@ -31,6 +32,7 @@ pub struct Controls {
     changed: Condvar,
     /// `None` if the disk's speed is not limited.
     pub pacer: RwLock<Option<Pacer>>,
+    pub written_bytes: AtomicU64,
 }
 
 /// The file system of one mount.
@@ -340,6 +342,7 @@ impl Filesystem for Shell {
         reply: ReplyWrite,
     ) {
         let (content, length) = (data.to_vec(), data.len() as u32);
+        self.controls.written_bytes.fetch_add(length.into(), Ordering::Relaxed);
         let is_direct = flags.0.cast_unsigned() & OFlags::DIRECT.bits() != 0;
         let access = if is_direct {
             Access::Direct(length)

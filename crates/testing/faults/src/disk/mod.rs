@@ -60,6 +60,7 @@ use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use anyhow::Context;
 use fuser::{BackgroundSession, Config, Session, SessionACL};
@@ -148,6 +149,11 @@ impl Disk {
 
     pub fn counters(&self) -> Counters {
         self.controls.troubles().counters
+    }
+
+    /// The bytes of all write calls, whether they are synced or not.
+    pub fn written_bytes(&self) -> u64 {
+        self.controls.written_bytes.load(Ordering::Relaxed)
     }
 
     /// Whether files are open. After a process has ended, the kernel takes a moment to report its files as closed.

@@ -1,13 +1,15 @@
 //! Limits the speed of a disk by delaying its replies.
 //!
 //! Reads, direct writes and syncs reach the device. A page cache absorbs all other changes, and the next sync pays for their
-//! bytes.
+//! bytes. When the cache is full, a write waits until as many bytes are written back.
 
 use std::io;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+
+const DIRTY_BYTES_MAX: u64 = 64 << 20;
 
 /// The limits of a disk; the default has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,7 +43,12 @@ impl Device {
         let (operations, bytes) = match access {
             Access::Cached(bytes) => {
                 self.dirty_bytes += u64::from(bytes);
-                return arrived;
+                let excess = self.dirty_bytes.saturating_sub(DIRTY_BYTES_MAX);
+                if excess == 0 {
+                    return arrived;
+                }
+                self.dirty_bytes -= excess;
+                (0, excess)
             }
             Access::Direct(bytes) => (1, bytes.into()),
             Access::Sync => (2, std::mem::take(&mut self.dirty_bytes)),
@@ -122,6 +129,8 @@ mod tests {
             (0, Access::Cached(1_000_000), 0),
             (100, Access::Sync, 108),
             (100, Access::Sync, 114),
+            (200, Access::Cached(64 << 20), 200),
+            (200, Access::Cached(1_000_000), 208),
         ] {
             let done = device.schedule(start + Duration::from_millis(at), access);
             assert_eq!((done - start).as_millis(), expected, "{access:?} at {at} ms");
