@@ -16,6 +16,8 @@ tests:
             exp_annotations:
               summary: klamm-2:7080 is not responding
               description: The process has died, or its HTTP port cannot be reached. A three-node cluster keeps working, but cannot lose a second node.
+              action: Read the node's log, then restart or replace the node.
+              runbook: docs/guide/runbooks.md#replacing-a-node-that-has-lost-its-disk
   - name: under min isr, only while it lasts
     interval: 5s
     input_series:
@@ -29,6 +31,8 @@ tests:
             exp_annotations:
               summary: "Partitions below min.insync.replicas: 3"
               description: Writes with acks=all are rejected until enough replicas are back in sync.
+              action: Run klamm doctor for the cause, and start the missing brokers.
+              runbook: docs/guide/runbooks.md#unavailable-partitions
   - name: a disk that fills up
     interval: 30s
     input_series:
@@ -43,7 +47,9 @@ tests:
           - exp_labels: {severity: warning, instance: a, level: low}
             exp_annotations:
               summary: The disk of a is nearly full
-              description: Writes are still accepted. Run klamm doctor for ways to free space.
+              description: Writes are still accepted.
+              action: Run klamm doctor for ways to free space.
+              runbook: docs/guide/runbooks.md#a-full-disk
       - eval_time: 4m
         alertname: KlammDiskFull
         exp_alerts: []
@@ -53,7 +59,9 @@ tests:
           - exp_labels: {severity: critical, instance: a, level: full}
             exp_annotations:
               summary: The disk of a is full (full)
-              description: Partitions that no other broker can lead reject writes. At the read-only level, replication to this broker stops too. The broker resumes automatically once space is available. Run klamm doctor for ways to free space.
+              description: Partitions that no other broker can lead reject writes. At the read-only level, replication to this broker stops too. The broker resumes automatically once space is available.
+              action: Run klamm doctor for ways to free space.
+              runbook: docs/guide/runbooks.md#a-full-disk
   - name: lag is the high watermark minus the committed offset
     interval: 5s
     input_series:
@@ -70,6 +78,7 @@ tests:
       - {series: 'klamm_partition_high_watermark{instance="a", topic="t", partition="0"}', values: '100x60'}
       - {series: 'klamm_group_committed_offset{instance="b", group="g", topic="t", partition="0"}', values: '40x60'}
       - {series: 'klamm_group_committed_offset{instance="b", group="busy", topic="t", partition="0"}', values: '0+1x60'}
+      - {series: 'klamm_group_committed_offset{instance="b", group="klamm-replays-t", topic="t", partition="0"}', values: '40x60'}
     alert_rule_test:
       - eval_time: 40m
         alertname: KlammGroupStalled
@@ -77,7 +86,8 @@ tests:
           - exp_labels: {severity: warning, group: g, topic: t}
             exp_annotations:
               summary: g has stopped consuming t
-              description: The group has lag and has not committed for ten minutes. klamm group why shows what happened to its members.
+              description: The group has lag and has not committed for ten minutes.
+              action: Run klamm group why GROUP and klamm group lag GROUP.
   - name: no active controller
     interval: 5s
     input_series:
@@ -91,6 +101,8 @@ tests:
             exp_annotations:
               summary: No active controller
               description: A majority of the controllers is unavailable. Brokers keep serving, but failed leaders are not replaced and topics cannot be created.
+              action: Start the controllers, or recover the quorum if they are lost. Do not restart brokers, because with authentication or ACLs, a restarted broker serves no clients until a controller is active.
+              runbook: docs/guide/runbooks.md#recovering-a-lost-quorum
   - name: every node reports the same leaderless partitions
     interval: 5s
     input_series:
@@ -105,6 +117,8 @@ tests:
             exp_annotations:
               summary: "Partitions without a leader: 2"
               description: Clients can neither write to these partitions nor read from them. All their in-sync replicas are down or have failed disks.
+              action: Run klamm doctor for the cause. Start the brokers that are down, beginning with the last ISR members.
+              runbook: docs/guide/runbooks.md#unavailable-partitions
   - name: a replica that stays out of sync
     interval: 5s
     input_series:
@@ -119,6 +133,7 @@ tests:
             exp_annotations:
               summary: "Under-replicated partitions: 4"
               description: A broker is down or lagging. No data is lost, but one more failure may stop writes.
+              action: Look for node, fencing and disk alerts. A restarted broker needs time to catch up.
   - name: a process without a session
     interval: 5s
     input_series:
@@ -132,6 +147,7 @@ tests:
             exp_annotations:
               summary: a is fenced
               description: The broker is running, but its heartbeats do not reach the controller in time. It leads no partitions.
+              action: Run klamm cluster why. Check the network to the controllers, and whether the process was paused or starved of CPU.
   - name: a node that is cut off from the quorum
     interval: 5s
     input_series:
@@ -146,6 +162,7 @@ tests:
             exp_annotations:
               summary: a has stale metadata
               description: The node may direct clients to former leaders.
+              action: Run klamm cluster why. Check the network to the controllers, and whether the process was paused or starved of CPU.
   - name: a disk that has failed
     interval: 1m
     input_series:
@@ -158,7 +175,9 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: A disk of a has failed
-              description: Replicas have stopped, and recover by themselves if the error passes. Otherwise replace the disk and start the node with an empty data directory; it copies its replicas from their leaders.
+              description: Replicas have stopped, and recover by themselves if the error passes.
+              action: If the errors continue, replace the disk and start the node with an empty data directory. With several disks, replace only the failed one.
+              runbook: docs/guide/disks.md#when-a-disk-fails
   - name: an alarm about a replica
     interval: 1m
     input_series:
@@ -172,6 +191,8 @@ tests:
             exp_annotations:
               summary: a has found a problem with a replica
               description: An ERROR line in the node's log names the replica and the problem.
+              action: Investigate the cause, although a corrupt or incomplete replica repairs itself.
+              runbook: docs/guide/operations.md#recovery-from-faults
   - name: slow flushes
     interval: 1m
     input_series:
@@ -187,6 +208,8 @@ tests:
             exp_annotations:
               summary: Flushes on a take 990ms
               description: Every acknowledgement waits for a flush on each in-sync replica.
+              action: If the problem continues, replace the disk.
+              runbook: docs/guide/disks.md#when-a-disk-fails
   - name: a flush that hangs
     interval: 5s
     input_series:
@@ -200,6 +223,8 @@ tests:
             exp_annotations:
               summary: A flush on a has been blocked for 20s
               description: The disk is not responding.
+              action: If the problem continues, replace the disk.
+              runbook: docs/guide/disks.md#when-a-disk-fails
   - name: server errors count, client errors do not
     interval: 30s
     input_series:
@@ -213,7 +238,8 @@ tests:
           - exp_labels: {severity: warning, instance: a, api: Produce, error: KAFKA_STORAGE_ERROR}
             exp_annotations:
               summary: a answers Produce with KAFKA_STORAGE_ERROR
-              description: Requests are failing with server errors. Check the node's log.
+              description: Requests are failing with server errors.
+              action: Check the node's log.
   - name: a certificate that expires and is then replaced
     interval: 1m
     input_series:
@@ -227,7 +253,8 @@ tests:
           - exp_labels: {severity: warning, instance: a, file: node.pem}
             exp_annotations:
               summary: A certificate in node.pem on a expires in 1m 0s
-              description: Renew the certificate and replace the file. The node loads it without a restart.
+              description: New connections that rely on the certificate will fail once it expires.
+              action: Renew the certificate and replace the file, which the node loads without a restart. Remove a CA that is no longer used. If the alert persists, the node's log says why the new file did not load.
       - {eval_time: 3m, alertname: KlammCertificateExpiring}
       - eval_time: 3m
         alertname: KlammCertificateExpired
@@ -235,7 +262,8 @@ tests:
           - exp_labels: {severity: critical, instance: a, file: node.pem}
             exp_annotations:
               summary: A certificate in node.pem on a has expired
-              description: New connections that rely on the certificate fail. Replace the file.
+              description: New connections that rely on the certificate fail.
+              action: Replace the file. Remove a CA that is no longer used. If the alert persists, the node's log says why the new file did not load.
       - {eval_time: 5m, alertname: KlammCertificateExpired}
   - name: KlammGroupLagGrowing fires only when the condition lasts
     interval: 1m
@@ -251,6 +279,7 @@ tests:
             exp_annotations:
               summary: The lag of g on t keeps growing
               description: The group reads more slowly than producers write.
+              action: Add consumers, or check their quotas.
   - name: KlammMoveFallingBehind fires only when the condition lasts
     interval: 1m
     input_series:
@@ -264,7 +293,9 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: Reassignments from a are falling behind
-              description: Producers write faster than the new replicas copy. Raise the throttle.
+              description: Producers write faster than the new replicas copy.
+              action: Raise the plan's rate or the throttle, or move fewer partitions at once.
+              runbook: docs/reference/details.md#throttles
   - name: KlammMoveWaitingForSpace fires only when the condition lasts
     interval: 1m
     input_series:
@@ -277,7 +308,8 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: Reassignments to a are waiting for disk space
-              description: Free some space, or cancel the reassignments.
+              description: Moves to a broker pause while its disk is low on space.
+              action: Free some space on the target, or cancel the moves that klamm cluster moves lists.
   - name: KlammPlanBlocked fires only when the condition lasts
     interval: 1m
     input_series:
@@ -291,7 +323,8 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: A plan or self-healing is blocked
-              description: klamm cluster why gives the reason.
+              description: The controller cannot start the remaining moves.
+              action: Run klamm cluster plan and klamm cluster why for the reason.
   - name: KlammRecordsSetAside fires until the records are discarded
     interval: 1m
     input_series:
@@ -303,7 +336,9 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: a has truncated records that may have been committed
-              description: The broker has kept a copy. Export or discard it with klamm set-aside.
+              description: The broker has kept a copy.
+              action: Export or discard the records with klamm set-aside.
+              runbook: docs/guide/runbooks.md#records-that-were-set-aside
       - {eval_time: 95m, alertname: KlammRecordsSetAside}
   - name: KlammRecoveryHold fires only when the condition lasts
     interval: 1m
@@ -317,7 +352,9 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: Retention and compaction are suspended after a quorum recovery
-              description: Check the topics' settings, then set klamm.recovery.hold to false.
+              description: The disks fill up until the recovery is finished.
+              action: Check the topics' settings, then set klamm.recovery.hold to false.
+              runbook: docs/guide/runbooks.md#finishing-a-recovery
   - name: KlammClockSkew fires only when the condition lasts
     interval: 1m
     input_series:
@@ -331,6 +368,8 @@ tests:
             exp_annotations:
               summary: No majority confirms the clock of a
               description: The node neither compacts nor deletes anything for its age. klamm doctor shows the clock skew.
+              action: Synchronize the node's clock before its disk fills up. If all other nodes are gone for good, unregister them.
+              runbook: docs/reference/details.md#clocks
   - name: KlammPlanPaused fires only when the condition lasts
     interval: 1m
     input_series:
@@ -343,7 +382,8 @@ tests:
           - exp_labels: {severity: info}
             exp_annotations:
               summary: A plan has been paused for 30 minutes
-              description: Resume or cancel the plan.
+              description: Nothing is healed while a plan is paused.
+              action: Run klamm cluster plan resume or klamm cluster plan cancel.
   - name: KlammClientsThrottled fires only when the condition lasts
     interval: 1m
     input_series:
@@ -358,6 +398,7 @@ tests:
             exp_annotations:
               summary: Clients keep exceeding their producer_byte_rate
               description: The brokers' logs name the clients.
+              action: Search the logs for "throttling a client", then fix the client or raise its quota.
   - name: KlammMirrorFailed names only the failed topic
     interval: 1m
     input_series:
@@ -371,7 +412,9 @@ tests:
           - exp_labels: {severity: critical, mirror: old, topic: orders}
             exp_annotations:
               summary: Mirror old has stopped copying orders
-              description: klamm mirror status gives the cause.
+              description: Further copying would produce a wrong log. The copied records stay readable.
+              action: Run klamm mirror status NAME, then copy the topic again or keep the local records.
+              runbook: docs/guide/mirroring.md#when-a-topic-fails
   - name: KlammMirrorStalled ignores a brief outage
     interval: 1m
     input_series:
@@ -385,7 +428,9 @@ tests:
           - exp_labels: {severity: warning, mirror: old}
             exp_annotations:
               summary: Mirror old cannot copy
-              description: klamm mirror status gives the cause.
+              description: The mirror falls behind, and resumes by itself once the cause is gone.
+              action: Fix the cause that klamm mirror status NAME gives. If the source is lost, fail over.
+              runbook: docs/guide/mirroring.md#a-standby-cluster
   - name: KlammMirrorLagging follows the slowest topic
     interval: 1m
     input_series:
@@ -400,7 +445,8 @@ tests:
           - exp_labels: {severity: warning, mirror: old}
             exp_annotations:
               summary: Mirror old is more than 10 minutes behind
-              description: A failover would lose the newer records. Resume the mirror, or raise its rate.
+              description: A failover would lose the newer records.
+              action: Resume the mirror, or raise its rate. Check the source's quotas and the network.
   - name: KlammPartitionShortOfReplicas ignores a passing condition
     interval: 1m
     input_series:
@@ -413,7 +459,8 @@ tests:
           - exp_labels: {severity: warning, topic: pay}
             exp_annotations:
               summary: Some partitions of pay have fewer replicas than the others
-              description: These partitions survive fewer failures. klamm doctor names them.
+              description: These partitions survive fewer failures.
+              action: Run the command that klamm doctor gives, or wait for a running change of the replication factor.
   - name: KlammShareGroupStalled ignores a passing condition
     interval: 1m
     input_series:
@@ -426,7 +473,9 @@ tests:
           - exp_labels: {severity: critical, group: workers, topic: jobs, cause: dead_letters}
             exp_annotations:
               summary: The queue workers is stalled on jobs (dead_letters)
-              description: klamm doctor names the partitions and explains the cause.
+              description: The group makes no progress in some partitions.
+              action: Run klamm doctor, which names the partitions and explains the cause.
+              runbook: docs/guide/queues.md#stalled-queues
   - name: KlammMirrorSyncFailing ignores a passing condition
     interval: 1m
     input_series:
@@ -439,7 +488,8 @@ tests:
           - exp_labels: {severity: warning, mirror: old}
             exp_annotations:
               summary: Mirror old cannot copy new topics, group offsets or ACLs
-              description: klamm mirror status gives the cause.
+              description: A failover would lose the source's latest changes to them.
+              action: Fix the cause that klamm mirror status NAME gives, such as a missing permission at the source.
   - name: KlammShareRecordsDiscarded notices a counter that starts above zero
     interval: 1m
     input_series:
@@ -454,6 +504,8 @@ tests:
             exp_annotations:
               summary: workers has discarded records from jobs
               description: The records were rejected or reached the delivery limit, and the group has no dead-letter topic.
+              action: Give the group a dead-letter topic. The records stay in their own topic until retention removes them.
+              runbook: docs/guide/queues.md#dead-letters
   - name: KlammShareDeadLettersStuck ignores a group that makes progress
     interval: 1m
     input_series:
@@ -469,6 +521,8 @@ tests:
             exp_annotations:
               summary: workers cannot write the dead letters of jobs
               description: Deliveries stop once the in-flight limit is reached. The broker's log gives the cause.
+              action: Run klamm doctor, then create or fix the dead-letter topic.
+              runbook: docs/guide/queues.md#dead-letters
   - name: KlammShareHotKey ignores a burst
     interval: 1m
     input_series:
@@ -482,7 +536,9 @@ tests:
           - exp_labels: {severity: warning, group: workers, topic: jobs}
             exp_annotations:
               summary: One key holds up workers on jobs
-              description: The key takes over half of the default limit on waiting records. klamm group lag finds the key.
+              description: The key takes over half of the default limit on waiting records.
+              action: Run klamm group lag, which prints the command that shows the key. Fix the key's failing records, or spread its work over more keys.
+              runbook: docs/guide/queues.md#hot-keys
   - name: KlammShareLocksExpiring ignores rare expiries
     interval: 1m
     input_series:
@@ -499,6 +555,7 @@ tests:
             exp_annotations:
               summary: workers keeps losing its locks on jobs
               description: Records are processed again because consumers acknowledge too late.
+              action: Fetch fewer records at a time, renew the locks, or raise share.record.lock.duration.ms.
   - name: KlammShareStateFailing ignores a failover
     interval: 1m
     input_series:
@@ -512,7 +569,8 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: a cannot store the state of share groups
-              description: Acknowledgements fail. Check the partitions of __consumer_offsets.
+              description: Acknowledgements fail.
+              action: Run klamm topic why __consumer_offsets, and check the network between the brokers.
   - name: one disk of several fails, and another fills up
     interval: 1m
     input_series:
@@ -530,13 +588,17 @@ tests:
             exp_annotations:
               summary: /d2 on a is offline
               description: The disk has failed, hangs or is not mounted. Its replicas are offline, and the other disks keep working.
+              action: Run klamm cluster disks for the cause. Mount or replace the disk, or rebuild its replicas with klamm cluster drain.
+              runbook: docs/guide/disks.md#when-a-disk-fails
       - eval_time: 3m
         alertname: KlammDirectoryLow
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, path: /d1, level: low}
             exp_annotations:
               summary: /d1 on a is nearly full
-              description: Writes are still accepted. klamm cluster balance evens out the disks.
+              description: Writes are still accepted.
+              action: Run klamm cluster balance --execute, or free some space.
+              runbook: docs/guide/runbooks.md#a-full-disk
       - eval_time: 6m
         alertname: KlammDirectoryFull
         exp_alerts:
@@ -544,6 +606,8 @@ tests:
             exp_annotations:
               summary: /d1 on a is full (full)
               description: Partitions on this disk reject writes unless another broker can lead them.
+              action: Run klamm cluster balance --execute, or free some space.
+              runbook: docs/guide/runbooks.md#a-full-disk
   - name: the bucket is down for long, or has lost an object
     interval: 1m
     input_series:
@@ -561,7 +625,9 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: a cannot use its bucket
-              description: Writes and recent reads continue, but the disks fill up and older records cannot be read. klamm doctor gives the cause.
+              description: Writes and recent reads continue, but the disks fill up and older records cannot be read.
+              action: Run klamm doctor for the cause, and check the store and the broker's credentials. Watch the disks meanwhile.
+              runbook: docs/guide/tiered-storage.md#when-something-fails
       - eval_time: 7m
         alertname: KlammTierUploadsLate
         exp_alerts:
@@ -569,6 +635,8 @@ tests:
             exp_annotations:
               summary: Records of stuck have waited more than two hours for their upload
               description: The bucket is unavailable, uploads are throttled, or a transaction hangs. Local retention cannot delete these records.
+              action: Run klamm doctor and klamm topic tiers TOPIC. Find and abort a hanging transaction with klamm transaction.
+              runbook: docs/guide/tiered-storage.md#when-something-fails
       - eval_time: 7m
         alertname: KlammTierDamaged
         exp_alerts:
@@ -576,6 +644,7 @@ tests:
             exp_annotations:
               summary: a has found a missing or damaged object in the bucket
               description: Consumers cannot get past its records. The node's log names the object.
+              action: List the damaged objects with klamm bucket check URL. Restore their earlier versions in the store, or skip their records with klamm topic delete-records.
   - name: a node outgrows its machine
     interval: 1m
     input_series:
@@ -595,6 +664,8 @@ tests:
             exp_annotations:
               summary: a is close to its memory limit
               description: The kernel may kill the node. Its log lists the budgets at the start.
+              action: Raise the memory limit, or add brokers.
+              runbook: docs/guide/install.md#sizing
       - eval_time: 20m
         alertname: KlammResponseMemoryShort
         exp_alerts:
@@ -602,6 +673,8 @@ tests:
             exp_annotations:
               summary: a lacks memory for responses
               description: Consumers wait, and connections that do not read are closed.
+              action: Raise the memory limit, or add brokers. The node's log names consumers that do not read.
+              runbook: docs/reference/details.md#slow-consumers
       - eval_time: 20m
         alertname: KlammProducerStateFull
         exp_alerts:
@@ -609,6 +682,8 @@ tests:
             exp_annotations:
               summary: a has too many producers
               description: Idle producers are forgotten early, or new producers have to wait.
+              action: Find the application that creates a producer for each record, or raise producer_memory_bytes_max.
+              runbook: docs/reference/details.md#producer-state
       - eval_time: 20m
         alertname: KlammFileLimitLow
         exp_alerts:
@@ -616,6 +691,8 @@ tests:
             exp_annotations:
               summary: a keeps reopening its log files
               description: The open file limit is too low for the busy replicas, which slows them down.
+              action: Raise the open file limit.
+              runbook: docs/reference/details.md#open-files
       - eval_time: 20m
         alertname: KlammConnectionsRefused
         exp_alerts:
@@ -623,6 +700,8 @@ tests:
             exp_annotations:
               summary: a refuses client connections
               description: A connection limit or quota is reached. The node's log names a limit.
+              action: Find the client that leaks connections, or raise that limit or the open file limit.
+              runbook: docs/guide/security.md#connection-limits
   - name: a verification finds damage
     interval: 1m
     input_series:
@@ -636,6 +715,8 @@ tests:
             exp_annotations:
               summary: The backup has damage that cannot be repaired
               description: The disks no longer have the records of a missing or damaged object. klamm backup status names the object.
+              action: Restore the object's earlier version in the store, or delete its records. Then run klamm backup verify.
+              runbook: docs/guide/backup.md#verification
   - name: restore points stop
     interval: 1m
     input_series:
@@ -651,4 +732,6 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: A restore would lose 4m 0s of writes
-              description: The newest restore point is older than klamm.backup.max.loss.ms allows. klamm backup status gives the cause.
+              description: The newest restore point is older than klamm.backup.max.loss.ms allows.
+              action: Fix the cause that klamm backup status gives. A large first backup raises this alert until it is complete.
+              runbook: docs/guide/backup.md#watching-the-possible-loss

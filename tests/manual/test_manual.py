@@ -74,6 +74,13 @@ def test_links_resolve() -> None:
     assert not broken, "\n".join(broken)
 
 
+def test_the_runbooks_of_alerts_exist() -> None:
+    links = re.findall(r"runbook: (\S+)", (ROOT / "deploy/prometheus/alerts.yml").read_text())
+    sections = {f"{page}#{anchor}" for page, text in PAGES.items() for anchor in anchors(text)}
+    assert links
+    assert [link for link in links if link not in sections] == []
+
+
 @pytest.mark.parametrize("page", sorted({*filter(to_run, PAGES), *SCENES}))
 def test_commands_work(page: str) -> None:
     assert to_run(page), "the page has a scene, but no commands"

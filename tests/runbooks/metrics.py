@@ -1,9 +1,9 @@
-"""Every alert must be on the page and use metrics that exist. In a healthy cluster none of the gauges behind them
+"""Every alert must say what to do and use metrics that exist. In a healthy cluster none of the gauges behind them
 is set."""
 import re
 
 from cluster import Cluster, say
-from page import PAGE, section
+from page import PAGE
 
 ROOT = PAGE.parents[2]
 # The sum over all nodes must be zero while nothing is wrong.
@@ -20,8 +20,8 @@ def run(klamm):
     rules = (ROOT / "deploy/prometheus/alerts.yml").read_text()
     tests = (ROOT / "deploy/prometheus/alerts_test.yml").read_text()
     alerts = set(re.findall(r"alert: (\w+)", rules))
-    told = set(re.findall(r"`(Klamm\w+)`", "".join(line for line in section("Alerts").splitlines() if line.startswith("| `"))))
-    assert alerts == {name for name in told if name in alerts}, f"the page says nothing of {alerts - told}"
+    advised = {rule.split()[0] for rule in rules.split("- alert: ")[1:] if re.search(r"^ +action: \S", rule, re.MULTILINE)}
+    assert alerts == advised, f"no action is given for {alerts - advised}"
     assert not (untested := {name for name in alerts if f"alertname: {name}" not in tests}), f"no test raises {untested}"
     documented = names_of((ROOT / "docs/reference/metrics.md").read_text())
     assert (used := names_of(rules)) <= documented, f"no metric is named {used - documented}"
