@@ -1,4 +1,9 @@
 //! The anomalies, named and defined as in Jepsen's workload for Kafka, and the findings of a run.
+//!
+//! A write or an acknowledgement with an unknown outcome may or may not take effect, and a queue may give up on a
+//! record after five deliveries. A refused acknowledgement is no anomaly, because a client cannot tell a stolen lock
+//! from a lost one. A record is unseen 60 s after the last send, or 90 s for a group; a queue has skipped a record that
+//! is unfinished after 90 s without a delivery.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -2,6 +2,8 @@
 //!
 //! A plain limit would let idle connections lock out nodes and health checks. In a full lobby, a new connection evicts
 //! the oldest one instead, so a client that speaks at once always gets through.
+//!
+//! On the gRPC port, only calls to Klamm's own services count as requests.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};

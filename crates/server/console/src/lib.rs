@@ -5,6 +5,11 @@
 //! and `Origin`, how long requests may be, and the headers that protect pages are the business of the HTTP port.
 //!
 //! In JSON all numbers of 64 bits are strings, because browsers would round them.
+//!
+//! Live views, searches and downloads stop as soon as their user is deleted or gets a new password.
+//!
+//! A node serves 64 API requests at once; further requests wait, and time out after 20 s. A search request ends with a
+//! cursor after 500 results, 100,000 scanned records, or 15 s plus one record per partition.
 
 #![recursion_limit = "256"]
 

@@ -1,4 +1,8 @@
 //! Reads the other nodes' clocks, and tells this node's [`WallClock`] the majority's time.
+//!
+//! If more than half of the readable clocks, and at least two, agree within `clock_skew_ms_max`, their median is the
+//! majority's time. That time stays valid while the other nodes are down. `LogAppendTime` and the limits on record
+//! timestamps use the later of the majority's time and the node's own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

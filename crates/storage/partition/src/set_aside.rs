@@ -2,6 +2,11 @@
 //!
 //! Before a truncation removes records that may have been committed, the records are saved in a directory that ends in
 //! `-aside`. The directory gets that name only once it is complete and durable. Strays are listed here too.
+//!
+//! Records may have been committed if the log is damaged, if they begin below its high watermark, or if they predate an
+//! election that may have lost records. Elections older than the partition's history count as such. Records below the
+//! leader's log start offset are not kept, nor is an incomplete write that recovery removes. At most one segment is
+//! copied if the file system has hard links.
 
 #[cfg(test)]
 mod tests;

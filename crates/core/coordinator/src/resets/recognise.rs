@@ -1,4 +1,8 @@
 //! Decides whether a change of offsets is a reset, and records the offsets that it replaces.
+//!
+//! A commit is a certain reset if its connection has described a group since its last commit, or if it moves an offset
+//! back without leader epochs. One of a connection's first five commits for a group is a presumed reset if it changes
+//! an existing offset; a forward commit with leader epochs counts only if the group has had members.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,9 @@
 //!
 //! A move out of an offline directory is a rebuild: the replica starts empty in its new directory, and is copied from
 //! the leader.
+//!
+//! The plan's rate applies, or `replica.alter.log.dirs.io.max.bytes.per.second` if that is lower. Directories on one
+//! file system share their free space.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,11 @@
 //! Self-healing: decides when to start a plan without an operator. It never unregisters a broker or changes the quorum.
+//!
+//! These rules prevent needless moves:
+//! * No plan starts while at least half of the brokers are down. The delay restarts after such an outage, after a
+//!   controller failover, and after an automatic plan is cancelled.
+//! * If a lost broker returns, the moves in progress finish and the remaining moves are dropped.
+//! * Balancing waits until no broker has started or stopped for a minute. Balancing and relief also wait a minute after
+//!   the previous plan. A shorter `cluster.self.healing.delay.ms` shortens these waits.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! One step of the active plan: counts finished moves, starts the next few, and finally ends the plan.
+//!
+//! A move starts only if its target stays a tenth above `disk_low_bytes`, counting data that is still being copied.
+//! Freed space counts once the broker reports it.
 
 use std::collections::BTreeMap;
 

@@ -7,6 +7,9 @@
 //! * Small responses need no memory.
 //! * A part of the memory is kept for connections that have read their previous fetch response.
 //! * While memory is short, the front end closes the connections whose responses have stalled.
+//!
+//! A fetch stops waiting for `fetch.min.bytes` if that would tie up scarce memory. A shrunken fetch begins at a random
+//! partition, so that no partition starves.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! The pace of disk work that nobody waits for: compaction, and the removal of files.
+//!
+//! Compaction backs off while the disk delays producers, but runs at its full rate if disk space is low. A run keeps
+//! the old and the new files, and ends early before producers would be rejected. If not even one segment fits, the node
+//! warns, and retries when more space is free or after ten minutes.
 
 use std::time::Duration;
 

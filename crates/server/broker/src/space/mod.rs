@@ -8,6 +8,12 @@
 //!
 //! The levels below `Ample` end by themselves when there is free space again. The users of this module decide what they
 //! do at each level.
+//!
+//! * Low: replicas that move away are deleted without waiting for `file.delete.delay.ms`.
+//! * Full: retention runs every five seconds, and offset commits continue.
+//! * Read-only: leaders drop the broker from their ISRs after 50 ms, if `min.insync.replicas` members have space.
+//!
+//! Dedicated controllers have the same levels, but accept changes while any space remains.
 
 mod marks;
 mod reserve;

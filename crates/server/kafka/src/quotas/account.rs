@@ -1,4 +1,7 @@
 //! The quotas of one connection: which of them apply, how much thread time it has used, and how long it must pause.
+//!
+//! A new connection first waits for its client's remaining throttle time. A changed quota ends a pause within a second,
+//! but the client may still wait for the time that it was told. Debt beyond the longest pause is forgiven.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;

@@ -1,4 +1,11 @@
 //! Divides the machine's memory, files and cores among the parts of a node. This module does no I/O.
+//!
+//! The number of threads bounds the buffers without a budget. A thread decompresses at most 8 MiB at a time, apart from
+//! one thread that takes batches of up to 100 MiB, and keeps 6 MiB between batches. A flush thread has 2 MiB for direct
+//! I/O. Compaction's 96 MiB per thread hold 3.3 million keys, and a log with more keys needs several runs.
+//!
+//! Once the sockets' budget is used up, later connections get smaller kernel buffers, but at least 16 KiB for responses
+//! and 200 KiB for requests.
 
 use klamm_broker::partitions::Capacity;
 

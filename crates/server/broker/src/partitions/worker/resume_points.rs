@@ -1,4 +1,7 @@
 //! Stores the resume points of a worker's logs, so that a recovery reads only their newest batches.
+//!
+//! The unsynced point follows the segment's syncs in steps of 2 MiB. After a power loss the synced point may apply,
+//! which is stored after 64 MiB, or at a checkpoint for the logs that have grown most.
 
 use std::cmp::Reverse;
 
