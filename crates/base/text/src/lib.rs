@@ -4,6 +4,9 @@
 //! [`decode`] takes a whole file and [`Lines`] takes a stream of any length. Both are pure; only [`read`],
 //! [`first_line`] and [`providers::System`] do I/O. No function is generic, so the work for each line is optimised even if
 //! the caller is not.
+//!
+//! A value from a config provider may have 1 MiB, and the substitutions in an env file 16 MiB in total. A topic pattern
+//! may have 32 KiB, and 32,768 steps once its repetitions are expanded.
 
 mod document;
 mod input;

@@ -1,7 +1,31 @@
 //! Keeps a small request from causing a large response or much work: merges repeated entries and limits distinct ones.
 //!
 //! An entry whose result has a fixed size needs no merging, because the decoder limits the number of entries.
-//! `docs/reference/limits.md` lists the limits.
+//! `docs/reference/limits.md` lists the limits that ordinary use can reach. These are all the limits of one request:
+//!
+//! * All APIs: 1,000,000 array entries in total or one per 2 KiB of the memory limit, not counting plain numbers;
+//!   1,000,000 numbers in one array (the connection is closed).
+//! * All APIs that list partitions: 1,000,000 partitions; a partition may count once per 249 bytes of its topic's name
+//!   (the connection is closed).
+//! * Produce: the response names 100,000 bad records, and at most two per byte of a batch (only the first bad record of
+//!   each further batch is named).
+//! * CreateTopics: 10,000 partitions (POLICY_VIOLATION).
+//! * CreatePartitions: 10,000 new partitions (INVALID_PARTITIONS).
+//! * DeleteTopics, CreatePartitions, ElectLeaders, AlterPartitionReassignments: 10,000 more topics or partitions than
+//!   the cluster has (POLICY_VIOLATION).
+//! * AlterPartitionReassignments: 1,000,000 replicas (POLICY_VIOLATION).
+//! * DescribeConfigs: 10,000 groups (INVALID_REQUEST for the rest).
+//! * AlterConfigs, IncrementalAlterConfigs: 10,000 resources besides existing topics (POLICY_VIOLATION for the rest).
+//! * AlterClientQuotas: 1 MiB and 10,000 entities (POLICY_VIOLATION).
+//! * CreateAcls, DeleteAcls, AlterUserScramCredentials: 2 MiB (POLICY_VIOLATION).
+//! * UpdateFeatures: 100 features (INVALID_REQUEST).
+//! * JoinGroup: 100 protocols (INCONSISTENT_GROUP_PROTOCOL).
+//! * OffsetCommit, TxnOffsetCommit: 8 MiB of group and topic names, counted per partition (INVALID_COMMIT_OFFSET_SIZE).
+//! * ShareGroupHeartbeat: 128 KiB of topic names (INVALID_REQUEST).
+//! * ShareGroupHeartbeat, ShareFetch, ShareAcknowledge: a member id of 36 characters (INVALID_REQUEST).
+//! * ListGroups, ListTransactions: 1 KiB of distinct names in a filter (INVALID_REQUEST).
+//! * ListTransactions, ConsumerGroupHeartbeat: a pattern of 8 KiB that compiles to 512 KiB
+//!   (INVALID_REGULAR_EXPRESSION).
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

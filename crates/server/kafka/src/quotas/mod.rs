@@ -7,6 +7,9 @@
 //! fetches acquire nothing until the time has passed. If other requests pause its connection, its locks last longer.
 //!
 //! A connection gets an [`Account`] only once the cluster has a quota. Until then, no lock is taken and no clock is read.
+//!
+//! The unstarted requests of paused connections may take a quarter of `request_memory_bytes_max`. Beyond that, a
+//! connection is closed, and its client resends unless it uses `acks=0`.
 
 mod account;
 mod limiter;
