@@ -227,9 +227,21 @@ class Disks(Scene):
     dev_options = "--disks 2"
     expected = {"klamm cluster disks": "node-3/data-2"}
 
+    def prepare(self) -> None:
+        """The page must also work on the cluster of the quick start."""
+        self.terminal.run("klamm topic create orders --partitions 6")
+
 
 class WithBucket(Scene):
     dev_options = "--bucket"
+
+
+class TieredStorage(WithBucket):
+    def run(self, command: str) -> str:
+        if command.startswith("klamm topic tiers"):  # The page tells its reader to wait for the upload.
+            bucket = self.terminal.directory / "klamm-data/bucket"
+            until("the upload", lambda: any(bucket.rglob("*.data")) and any(bucket.rglob("*.manifest")))
+        return super().run(command)
 
 
 class Backup(WithBucket):
@@ -258,6 +270,6 @@ SCENES = {
     "docs/guide/security.md": Security,
     "docs/guide/streams.md": Streams,
     "docs/contributing/testing.md": Testing,
-    "docs/guide/tiered-storage.md": WithBucket,
+    "docs/guide/tiered-storage.md": TieredStorage,
     "docs/guide/verify.md": Verify,
 }
