@@ -95,19 +95,15 @@ class Schemas(Scene):
 
 
 class ComingFromKafka(Scene):
-    expected = {
-        "klamm mirror create": "would copy 1 topic",
-        "klamm mirror verify": "no difference in 100 records",
-        "klamm mirror promote": "1 topic promoted",
-    }
+    expected = {"klamm install-kafka-commands": "commands in bin\nwrote config/server.properties"}
 
     def prepare(self) -> None:
         self.write("server.properties", first_block("docs/guide/coming-from-kafka.md", "properties"))
-        self.start_source("kafka-1", "orders")
 
 
 class Mirroring(Scene):
     expected = {
+        "klamm mirror create": "would copy 2 topics",
         "klamm mirror pause": "2 topics paused",
         "klamm mirror list": "orders|pay.*  50 MiB/s",
         "klamm mirror verify": "no difference in 200 records",
