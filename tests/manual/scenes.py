@@ -64,7 +64,12 @@ class Readme(Scene):
 
 
 class Operations(Scene):
-    expected = {"klamm transaction list --state": "transfers-1", "klamm transaction describe": "orders"}
+    expected = {
+        "klamm group reset-offsets": "nothing was changed",
+        "klamm transaction list --state": "transfers-1",
+        "klamm transaction describe": "partitions orders[0]",
+        "klamm topic delete-records": "5000",
+    }
 
     def prepare(self) -> None:
         self.terminal.run("klamm topic create orders --partitions 3")
@@ -150,6 +155,7 @@ class Streams(Scene):
 class Scaling(Scene):
     expected = {
         "klamm cluster balance": "to copy",
+        "klamm cluster balance --execute": "is done",
         "klamm cluster remove": "can be switched off",
         "klamm cluster why": "remove broker 1",
         "klamm cluster plan pause": "is paused",
@@ -163,7 +169,17 @@ class Scaling(Scene):
         self.terminal.run("klamm topic create orders --partitions 6")
 
 
+class Install(Scene):
+    expected = {"klamm config describe": "set for the cluster"}
+
+
+class Quotas(Scene):
+    expected = {"klamm quota list": "user=alice, client-id=nightly-export"}
+
+
 class Security(Scene):
+    expected = {"klamm --bootstrap": "created user alice", "klamm acl list": "Prefixed  User:bob"}
+
     def prepare(self) -> None:
         inside, clients, self.grpc, self.http = free_addresses(4)
         self.terminal.replacements |= {
@@ -258,9 +274,11 @@ SCENES = {
     "docs/guide/backup.md": Backup,
     "docs/guide/coming-from-kafka.md": ComingFromKafka,
     "docs/guide/disks.md": Disks,
+    "docs/guide/install.md": Install,
     "docs/guide/mirroring.md": Mirroring,
     "docs/guide/operations.md": Operations,
     "docs/guide/queues.md": Queues,
+    "docs/guide/quotas.md": Quotas,
     "docs/guide/scaling.md": Scaling,
     "docs/guide/schemas.md": Schemas,
     "docs/guide/security.md": Security,

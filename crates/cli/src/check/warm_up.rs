@@ -1,4 +1,6 @@
 //! Starts the program, and measures its selectivity and commit interval. The faults adapt to these measurements.
+//!
+//! The check waits for the program's first commit for up to twice `--outage`.
 
 use std::time::{Duration, Instant};
 

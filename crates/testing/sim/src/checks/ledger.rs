@@ -1,6 +1,14 @@
 //! The state of one partition, as seen by an observer of all replicas and clients. Feeds the invariants.
 //!
 //! After a permitted loss, the ledger restarts from the new leader's log: see `restarts`.
+//!
+//! Only an unclean or forced election, a purge, or unregistering a broker that an election waits for may lose committed
+//! records. All checks then continue, with these exceptions:
+//! * A replica is excused until it has compared its log with the new leader's.
+//! * Transactions, share deliveries and assignments from before the loss are excused, and so is the compaction of
+//!   earlier records.
+//! * If the loss reaches into a mirror's records, that partition is no longer compared with its source, and its
+//!   transactions are not checked.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,5 +1,7 @@
 //! Checks that a loss which an operator has accepted destroys nothing: every batch that was ever committed is
 //! still in a log or in the bucket, or was set aside. The same holds for a partition that recovered metadata do not list.
+//!
+//! The check skips purged, compacted and mirrored topics.
 
 use std::path::Path;
 
