@@ -8,7 +8,7 @@ use klamm_transport::{Dialer, tcp};
 use klamm_types::NodeId;
 use tonic::transport::{Channel, Endpoint, Error};
 
-use super::{DATA_PREFACE, FRAME_BYTES_MAX, WINDOW_BYTES};
+use super::{DATA_PREFACE, FRAME_BYTES_MAX, REPLICA_FRAME_BYTES_MAX, WINDOW_BYTES};
 
 const REQUEST_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a broker may leave a request and a ping unanswered.
@@ -27,6 +27,7 @@ pub async fn dial_data(
     let connector = dialer.connector(node, tcp(timeout), DATA_PREFACE, Arc::clone(&traffic));
     let window = u32::try_from(window_bytes).unwrap_or(WINDOW_BYTES);
     let endpoint = endpoint(address)?
+        .max_frame_size(REPLICA_FRAME_BYTES_MAX)
         .initial_stream_window_size(window)
         .initial_connection_window_size(window);
     Ok((endpoint.connect_with_connector(connector).await?, traffic))

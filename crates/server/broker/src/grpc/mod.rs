@@ -55,6 +55,8 @@ const DATA_PREFACE: &[u8; 6] = b"KDATA\n";
 const WAITING_CONNECTIONS_MAX: usize = 64;
 /// The sender obeys the receiver's frame size. Traffic goes both ways, so both sides set it.
 pub const FRAME_BYTES_MAX: u32 = 256 * 1024;
+/// A follower decodes the records of one frame in place. This size covers the default `max.message.bytes`.
+pub const REPLICA_FRAME_BYTES_MAX: u32 = (1 << 20) + (64 << 10);
 const WINDOW_BYTES: u32 = 4 << 20;
 /// The most unsent bytes of a replica stream behind those in flight. Everything later has to wait for them.
 pub const UNSENT_BYTES_MAX: u32 = 128 << 10;

@@ -189,10 +189,10 @@ impl ToFollower {
         self.splitter.get_or_insert_default();
     }
 
-    fn next_batches(&mut self) -> Option<leader_message::Message> {
+    fn next_batches(&mut self, now: Instant) -> Option<leader_message::Message> {
         let is_turn = !self.was_part || self.batches.is_empty();
         if let Some(splitter) = self.splitter.as_mut().filter(|_| is_turn)
-            && let Some(message) = splitter.next()
+            && let Some(message) = splitter.next(now)
         {
             self.was_part = true;
             return Some(message);
@@ -239,7 +239,7 @@ impl Queue for ToFollower {
             Message::HighWatermarks(HighWatermarks {
                 updates: drain(&mut self.high_watermarks),
             })
-        } else if let Some(message) = self.next_batches() {
+        } else if let Some(message) = self.next_batches(now) {
             self.queued.remove(parts::size_in(&message));
             message
         } else if let Some(due) = self.high_watermarks_due {

@@ -1,8 +1,10 @@
 //! Batches too large for one message. A leader sends them in parts, so that other partitions' batches can pass between,
 //! and the follower joins them. Partitions with such batches take turns.
+//!
+//! Joining copies the records, so a link that has just proved to be fast carries batches of the usual sizes whole.
 
 use std::collections::{HashMap, VecDeque};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use klamm_proto::replica::v1::{Batches, BatchesPart, PartitionBatches, Receiving, ReceivingPartition, leader_message};
@@ -11,6 +13,7 @@ use klamm_types::TopicPartition;
 use super::convert::{MessageError, partition_of};
 use super::dial::MESSAGE_BYTES_MAX;
 use super::outbox::{HEARTBEAT_INTERVAL, MESSAGE_BYTES};
+use crate::grpc::REPLICA_FRAME_BYTES_MAX;
 
 /// Bytes of records in one part. On a link of 1 Mbit/s, a part takes a second.
 const PART_BYTES: usize = 128 << 10;
@@ -22,6 +25,10 @@ const FIRST_PART_BYTES: usize = 1 << 10;
 /// The follower's buffer grows by at most this many times what has arrived. Each step copies it; so a batch of a megabyte
 /// gets its whole size with the second part.
 const GROWTH: u64 = 16;
+
+/// A link that carries `FAST_BYTES` within `FAST_PERIOD` counts as fast for another period. No socket buffers that much.
+const FAST_BYTES: usize = 16 << 20;
+const FAST_PERIOD: Duration = Duration::from_secs(1);
 
 /// The size of the records in a message, in bytes.
 pub fn size(batches: &PartitionBatches) -> usize {
@@ -40,6 +47,9 @@ pub fn size_in(message: &leader_message::Message) -> usize {
 #[derive(Debug, Default)]
 pub struct Splitter {
     turns: VecDeque<Turn>,
+    /// The start of the current measurement, and the bytes sent since.
+    sample: Option<(Instant, usize)>,
+    fast_until: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -68,21 +78,34 @@ impl Splitter {
     }
 
     /// The next message, from the partition whose turn it is.
-    pub fn next(&mut self) -> Option<leader_message::Message> {
+    pub fn next(&mut self, now: Instant) -> Option<leader_message::Message> {
         let mut turn = self.turns.pop_front()?;
-        let message = turn.next();
+        let message = turn.next(match self.fast_until.is_some_and(|until| now < until) {
+            true => REPLICA_FRAME_BYTES_MAX as usize,
+            false => MESSAGE_BYTES,
+        });
+        self.measure(now, message.as_ref().map_or(0, size_in));
         if !turn.batches.is_empty() {
             self.turns.push_back(turn);
         }
         message
     }
+
+    fn measure(&mut self, now: Instant, sent: usize) {
+        self.sample.take_if(|(start, _)| now > *start + FAST_PERIOD);
+        let (_, bytes) = self.sample.get_or_insert((now, 0));
+        *bytes += sent;
+        if *bytes >= FAST_BYTES {
+            (self.sample, self.fast_until) = (None, Some(now + FAST_PERIOD));
+        }
+    }
 }
 
 impl Turn {
-    fn next(&mut self) -> Option<leader_message::Message> {
+    fn next(&mut self, whole_bytes_max: usize) -> Option<leader_message::Message> {
         let mut batches = self.batches.pop_front()?;
         let bytes = size(&batches);
-        if !self.is_begun && bytes <= MESSAGE_BYTES {
+        if !self.is_begun && bytes <= whole_bytes_max {
             let partitions = vec![batches];
             return Some(leader_message::Message::Batches(Batches { partitions }));
         }
@@ -255,7 +278,7 @@ mod tests {
         );
 
         let (mut joiner, mut turns, mut came) = (Joiner::default(), Vec::new(), Vec::new());
-        while let Some(message) = splitter.next() {
+        while let Some(message) = splitter.next(Instant::now()) {
             match message {
                 Message::Part(part) => {
                     let batches = part.batches.as_ref().unwrap();
@@ -271,6 +294,23 @@ mod tests {
         came.sort_by_key(|whole| whole.from_offset);
         let came: Vec<_> = came.iter().map(joined).collect();
         assert_eq!(came, [&sent[0], &sent[1], &sent[2]].map(joined));
+    }
+
+    #[test]
+    fn batches_stay_whole_only_while_the_link_is_fast() {
+        let (mut splitter, mut now) = (Splitter::default(), Instant::now());
+        let batch = batches(0, 0, &[1 << 20]);
+        let mut whole_batches = |count, interval_ms| {
+            let is_whole = |_: &_| {
+                now += Duration::from_millis(interval_ms);
+                splitter.push(at(0), batch.clone());
+                std::iter::from_fn(|| splitter.next(now)).count() == 1
+            };
+            (0..count).filter(is_whole).count()
+        };
+        assert_eq!(whole_batches(50, 10), 50 - 16);
+        assert_eq!(whole_batches(1, 1_000), 0);
+        assert_eq!(whole_batches(50, 100), 0);
     }
 
     #[test]
