@@ -18,6 +18,7 @@ const PIECE_SIZE: usize = 32 * 1024;
 pub(crate) struct Unpacked<'a> {
     codec: Compression,
     pieces: Pieces<'a>,
+    piece_size: usize,
     /// The bytes decompressed last. Those before `at` have been consumed.
     window: Window,
     at: usize,
@@ -50,9 +51,11 @@ impl<'a> Unpacked<'a> {
             },
             Compression::Zstd => Pieces::Stream(Box::new(zstd::open(data))),
         };
+        let single_pass = (codec == Compression::Zstd).then(|| zstd::single_pass_size(data));
         Ok(Unpacked {
             codec,
             pieces,
+            piece_size: single_pass.flatten().unwrap_or(0).max(PIECE_SIZE),
             window: Window::new(),
             at: 0,
             passed: 0,
@@ -106,7 +109,7 @@ impl<'a> Unpacked<'a> {
             // Asks for one byte more than allowed, to detect data that is too large.
             Pieces::Stream(reader) => self
                 .window
-                .add(room.saturating_add(1).min(PIECE_SIZE), |into| reader.read(into)),
+                .add(room.saturating_add(1).min(self.piece_size), |into| reader.read(into)),
         };
         match read {
             Ok(count) if count > room => {

@@ -9,6 +9,7 @@ use zstd::zstd_safe::{self, DCtx, ResetDirective};
 
 /// A larger context is not kept. The window of the default level, 2 MiB, fits.
 const KEPT_BYTES_MAX: usize = 3 << 20;
+const SINGLE_PASS_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
     static KEPT: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
@@ -17,6 +18,13 @@ thread_local! {
 /// The context reserves memory for a frame's window, at most 128 MiB, but touches only as much as it decompresses.
 pub(super) fn open(data: &[u8]) -> impl Read + '_ {
     zstd::stream::zio::Reader::new(data, Context(KEPT.take()))
+}
+
+/// The first frame's decompressed size, if the frame declares a moderate one. Given that much room, zstd writes its output
+/// directly, instead of copying it from its own window.
+pub(super) fn single_pass_size(data: &[u8]) -> Option<usize> {
+    let size = zstd_safe::get_frame_content_size(data).ok()??;
+    usize::try_from(size).ok().filter(|&size| size <= SINGLE_PASS_BYTES_MAX)
 }
 
 struct Context(Option<DCtx<'static>>);
