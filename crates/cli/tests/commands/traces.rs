@@ -157,11 +157,44 @@ fn counter(folder: &Path, name: &str) -> Option<u64> {
     counts.reduce(|one, other| one + other)
 }
 
+/// Produces until a leader logs a slow batch that has waited for a follower.
+fn check_slow_log(dev: &Dev, folder: &Path) {
+    let slow_line = |node: u64| {
+        let log = std::fs::read_to_string(folder.join(format!("node-{node}/log"))).unwrap();
+        let line = log
+            .lines()
+            .find(|line| line.contains("slow produce request") && line.contains("last_follower"))?;
+        Some((node, line.to_owned()))
+    };
+    let begin = std::time::Instant::now();
+    let (leader, line) = loop {
+        if let Some(found) = (1..=3).find_map(slow_line) {
+            break found;
+        }
+        assert!(begin.elapsed() < PATIENCE, "no slow request was logged");
+        klamm_with(
+            &"x".repeat(500_000),
+            &["--bootstrap", &dev.bootstrap, "produce", "orders"],
+        )
+        .good();
+    };
+    let fields: BTreeMap<_, _> = line.split(' ').filter_map(|word| word.split_once('=')).collect();
+    let field = |name: &str| fields[name].parse::<u64>().unwrap();
+    let steps: u64 = ["checks_ms", "queue_ms", "write_ms", "sync_ms", "followers_ms"]
+        .map(field)
+        .iter()
+        .sum();
+    // Each step is rounded down.
+    assert!((steps..steps + 5).contains(&field("total_ms")), "{line}");
+    assert_ne!(field("last_follower"), leader);
+    assert!(counter(folder, "klamm_broker_slow_produces_total") > Some(0));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_produce_and_a_creation_are_told_step_by_step() {
     let (mut traces, setting) = Traces::collect().await;
     let folder = tempfile::tempdir().unwrap();
-    let dev = Dev::start_with(folder.path(), &[setting]);
+    let dev = Dev::start_with(folder.path(), &[setting, "slow_request_ms=1".to_owned()]);
     dev.klamm(&["topic", "create", "orders", "--partitions", "1"]).good();
     klamm_with("one\n", &["--bootstrap", &dev.bootstrap, "produce", "orders"]).good();
 
@@ -174,6 +207,7 @@ async fn a_produce_and_a_creation_are_told_step_by_step() {
     assert_eq!(text(&produce.span, "kafka.client_id"), Some("klamm-cli"));
     assert!(number(&produce.span.attributes, "kafka.api_version").is_some());
     assert_eq!(produce.span.status, None);
+    check_slow_log(&dev, folder.path());
 
     // Spans of two nodes: the broker that got the request, and the controller.
     let decided = |trace: &[Seen]| {

@@ -1,6 +1,7 @@
-//! Slows down replicas that catch up, compaction and the removal of files, so that what producers wait for gets enough
+//! Slows down replicas that catch up, compaction, chores and the removal of files, so that producers get enough
 //! processor time, network and disk.
 
 pub mod background;
+pub mod chores;
 pub mod rounds;
 pub mod turns;

@@ -156,6 +156,8 @@ mod tests {
             panic!("entries 3 and 4 are in the ring")
         };
         assert_eq!(entries.iter().map(|entry| entry.index).collect::<Vec<_>>(), [3, 4]);
+        let images = [(5, 1), (4, 1), (6, 1), (5, 2)].map(|(index, term)| feed.image_at(index, term));
+        assert_eq!(images, [Some(feed.image()), None, None, None]);
     }
 
     #[test]

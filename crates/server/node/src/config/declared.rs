@@ -328,7 +328,7 @@ settings! {
     bucket_encryption: Option<Encryption> = None, "", "AES256 or aws:kms", |_| true;
     /// The key for aws:kms. Defaults to the store's own key.
     bucket_kms_key_id: Option<String> = None, "", "text", |_| true;
-    /// How long a request to the store may take, plus one second for each MiB that it transfers.
+    /// How long a request to the store may make no progress, plus one second for each 256 KiB in network buffers.
     bucket_request_timeout_ms: u64 = 10_000, "ms", "100 to 600000", |&ms| (100..=600_000).contains(&ms);
     /// The size of the objects in the bucket. A partition uploads once this much data is waiting.
     tier_object_bytes: usize = 32 << 20, "bytes", "1024 to 33554432", |&bytes| (1024..=32 << 20).contains(&bytes);

@@ -7,7 +7,7 @@
 //! has passed the batch. A batch skips the steps that its `acks` do not wait for.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use klamm_replication::RequestId;
 use klamm_trace::{Kind, Span, current};
@@ -30,8 +30,8 @@ const STEP_NAMES: [&str; 5] = ["checks", "queue", "append", "flush", "replicas"]
 pub(crate) struct ProduceTrace {
     /// The arrival, and then the end of each step. A step that has not ended has the time 0.
     times: [Moment; STEP_NAMES.len() + 1],
-    /// Set if the request is sampled. The span ends when it is dropped.
-    span: Option<Box<Span>>,
+    /// The span of a sampled request, and its start. The span ends when it is dropped.
+    span: Option<Box<(Span, Instant)>>,
 }
 
 impl ProduceTrace {
@@ -43,7 +43,7 @@ impl ProduceTrace {
 
     /// Adds a span if the current task works for a sampled request.
     pub fn sampled(self) -> ProduceTrace {
-        let span = current().map(|request| Box::new(request.child("partition", Kind::Internal)));
+        let span = current().map(|request| Box::new((request.child("partition", Kind::Internal), Instant::now())));
         ProduceTrace { span, ..self }
     }
 
@@ -76,12 +76,13 @@ impl ProduceTrace {
 
     /// Completes the span of a sampled request.
     pub fn export(mut self, clock: &Clock, partition: &str, error: Option<ErrorCode>) {
-        let Some(mut span) = self.span.take() else { return };
+        let Some(sampled) = self.span.take() else { return };
+        let (mut span, begun) = *sampled;
+        let instant = |moment| clock.instant(moment).max(begun);
         span.set("klamm.partition", partition.to_owned());
         for (step, (start, end)) in self.periods().into_iter().enumerate() {
             if self.times[step + 1] != Moment(0) {
-                span.parent()
-                    .part(STEP_NAMES[step], clock.instant(start), clock.instant(end));
+                span.parent().part(STEP_NAMES[step], instant(start), instant(end));
             }
         }
         if let Some(code) = error {

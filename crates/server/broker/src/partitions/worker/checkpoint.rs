@@ -3,12 +3,13 @@
 use klamm_replication::Event;
 
 use super::Worker;
+use super::chores::Chore;
 use crate::partitions::state::command::Applying;
 use crate::partitions::state::hosted::Slot;
 
 impl Worker {
     /// Hands the partitions' marks to the checkpoints, and has the cores flush the rest so that recovery points
-    /// advance. Closes the files of partitions that were not touched since the last call.
+    /// advance. Partitions that were not touched since the last call will close their files.
     pub(super) fn checkpoint(&mut self, _applying: Applying) {
         self.producers.sweep(&mut self.slots, &self.ctx);
         self.shares.evict(&mut self.slots, &mut self.ctx);
@@ -16,16 +17,10 @@ impl Worker {
         self.ctx.flusher.sync_overdue(self.ctx.now.moment, &self.slots);
         let touched = self.ctx.take_touched();
         self.prepare_resume_points(&touched);
-        for partition in std::mem::replace(&mut self.cooling, touched.clone()) {
-            if let Some(Slot::Ready(hosted, log)) = self.slots.get_mut(&partition)
-                && !hosted.touched
-            {
-                log.release_files();
-                hosted.traces.shrink();
-                // The files of the open segment are released once it is synced.
-                self.ctx.flusher.sync(self.ctx.now.moment, partition, &self.slots);
-            }
-        }
+        let cooled = std::mem::replace(&mut self.cooling, touched.clone());
+        let is_idle =
+            |partition: &_| matches!(self.slots.get(partition), Some(Slot::Ready(hosted, _)) if !hosted.touched);
+        self.chores.add(cooled.into_iter().filter(is_idle).map(Chore::Release));
         self.run_flush_tasks();
         for partition in touched {
             let Some(Slot::Ready(hosted, log)) = self.slots.get_mut(&partition) else {

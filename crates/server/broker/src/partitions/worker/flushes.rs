@@ -34,7 +34,6 @@ impl Worker {
     }
 
     pub(super) fn flushed(&mut self, result: DiskResult) {
-        let is_background = matches!(result, DiskResult::Sync(..));
         let synced = match &result {
             DiskResult::Flush(order, Ok(_)) => Some(order.partition),
             DiskResult::Sync(partition, Ok(_)) => Some(*partition),
@@ -55,9 +54,6 @@ impl Worker {
         };
         self.ctx.flusher.finished(self.ctx.now.moment, result, &mut self.slots);
         if let Some(Slot::Ready(hosted, log)) = synced.and_then(|partition| self.slots.get_mut(&partition)) {
-            if is_background && !hosted.touched {
-                log.release_files();
-            }
             // The recovery point has advanced.
             self.ctx.touch(hosted);
             resume_points::store(&self.ctx, hosted, log);

@@ -7,6 +7,7 @@
 
 mod backlog;
 mod checkpoint;
+mod chores;
 mod directory_moves;
 mod effects;
 mod fetch;
@@ -28,6 +29,8 @@ use klamm_partition::without_room;
 use klamm_replication::{Event, IoFault, Origin};
 use klamm_types::{BrokerEpoch, TopicPartition};
 
+use self::chores::Chore;
+use crate::pace::chores::Chores;
 use crate::partitions::read::offsets;
 use crate::partitions::replicate::subscriptions;
 use crate::partitions::share::SharePartitions;
@@ -36,7 +39,7 @@ use crate::partitions::state::context::Context;
 use crate::partitions::state::directory::Directory;
 use crate::partitions::state::hosted::{Incoming, PendingProduce, Slot, Slots};
 use crate::partitions::state::shared::Shared;
-use crate::partitions::upkeep::{compaction, retention};
+use crate::partitions::upkeep::compaction;
 use crate::partitions::write::deletions;
 use crate::space::Level;
 
@@ -51,6 +54,7 @@ pub(crate) struct Worker {
     shares: SharePartitions,
     producers: producers::Producers,
     moves: directory_moves::Moves,
+    chores: Chores<Chore>,
     /// `Stop` was received: logs are being closed, or a background thread still has them.
     stopping: bool,
     /// Dropped when every log is closed.
@@ -71,6 +75,7 @@ impl Worker {
             ctx,
             shares: SharePartitions::default(),
             moves: Default::default(),
+            chores: Chores::default(),
             stopping: false,
             stopped: None,
             cooling: Vec::new(),
@@ -84,7 +89,8 @@ impl Worker {
         let inbox = self.ctx.inbox();
         let mut commands = VecDeque::new();
         while !(self.has_failed() || (self.stopping && self.slots.is_empty())) {
-            let others = self.shares.next_deadline().into_iter().chain(self.moves.poll_at).min();
+            let others = [self.shares.next_deadline(), self.moves.poll_at, self.chores.deadline()];
+            let others = others.into_iter().flatten().min();
             let others = others.map(|at| self.ctx.shared.clock.instant(at));
             let deadline = self.ctx.next_deadline().into_iter().chain(others).min();
             self.ctx.rest();
@@ -106,6 +112,7 @@ impl Worker {
             self.tick();
             self.poll_moves();
             self.take_turns();
+            self.do_chores();
             self.start_flushes();
             self.work_off(&mut commands).await;
         }
@@ -231,13 +238,10 @@ impl Worker {
                 }
             }
             Command::Checkpoint { applying } => self.checkpoint(applying),
-            Command::RetainAll => self.retain_all(),
+            Command::RetainAll => self.chores.add(self.slots.keys().copied().map(Chore::Retain)),
             Command::HostAgain(partition) => self.host_again(partition),
             Command::RetryCut(partition) => self.try_cut(partition),
-            Command::Retain(partition) => {
-                let event = retention::retain(&mut self.slots, &mut self.ctx, partition);
-                self.feed_all(event.map(|event| (partition, event)));
-            }
+            Command::Retain(partition) => self.retain(partition),
             Command::Compact => compaction::compact(&mut self.slots, &mut self.ctx),
             Command::Compacted(compacted) => {
                 let partition = compacted.partition;
@@ -245,14 +249,6 @@ impl Worker {
                 self.feed_all(event.map(|event| (partition, event)));
             }
             Command::Stop { stopped } => self.stop(stopped),
-        }
-    }
-
-    /// One by one: deleting waits for the disk, and other tasks of the thread have their turn in between.
-    fn retain_all(&self) {
-        let inbox = self.ctx.inbox();
-        for &partition in self.slots.keys() {
-            let _ = inbox.push(Command::Retain(partition));
         }
     }
 
