@@ -46,7 +46,7 @@ class Figures(unittest.TestCase):
         self.assertEqual(self.error("--check"), "")
 
     def test_a_new_result_reaches_both_pages(self):
-        changes = {"write gap": "1234 / 2345 / 3456 ms", "target met": "no", "anomalies": "7", "failed runs": "1"}
+        changes = {"write gap": "1234 / 2345 / 3456 ms", "anomalies": "7", "failed runs": "1"}
         self.change_result("kill-leader", "Klamm", changes)
         before = self.read("README.md")
         self.assertIn(f"outdated figures in README.md and {RECORD}", self.error("--check"))
@@ -54,7 +54,7 @@ class Figures(unittest.TestCase):
         self.assertEqual(self.error(), "")
         self.assertIn("killed | 1.2 s |", self.read("README.md"))
         self.assertIn("found 7 lost", self.read("README.md"))
-        self.assertIn("| `kill-leader` | 1234 / 2345 / 3456 ms |", self.read(RECORD))
+        self.assertIn("is killed | 1234 / 2345 / 3456 ms |", self.read(RECORD))
         self.assertNotIn("recovered in time in every run", self.read(RECORD))
         self.assertEqual(self.error("--check"), "")
 
