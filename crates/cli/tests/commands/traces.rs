@@ -194,7 +194,8 @@ fn check_slow_log(dev: &Dev, folder: &Path) {
 async fn a_produce_and_a_creation_are_told_step_by_step() {
     let (mut traces, setting) = Traces::collect().await;
     let folder = tempfile::tempdir().unwrap();
-    let dev = Dev::start_with(folder.path(), &[setting, "slow_request_ms=1".to_owned()]);
+    let settings = [setting, "slow_request_ms=1".to_owned(), "log_level=info".to_owned()];
+    let dev = Dev::start_with(folder.path(), &settings);
     dev.klamm(&["topic", "create", "orders", "--partitions", "1"]).good();
     klamm_with("one\n", &["--bootstrap", &dev.bootstrap, "produce", "orders"]).good();
 
