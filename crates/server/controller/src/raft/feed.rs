@@ -67,7 +67,7 @@ impl Feed {
         self.state.lock().image.clone()
     }
 
-    /// The image, if the given entry is the last one in it. A reader that takes this image need not apply the entry, and
+    /// Returns the image if `index` and `term` name the last applied entry. The caller then need not apply the entry, and
     /// shares the image's memory.
     pub fn image_at(&self, index: u64, term: u64) -> Option<Image> {
         let image = &self.state.lock().image;
