@@ -72,6 +72,17 @@ impl Cluster {
         }
     }
 
+    /// Adds the nodes that have died to an error, which is usually just a timeout.
+    pub fn explain(&mut self, error: anyhow::Error) -> anyhow::Error {
+        match self {
+            Cluster::Own(fleet) => fleet
+                .unexpected_exits()
+                .into_iter()
+                .rfold(error, anyhow::Error::context),
+            Cluster::Foreign(_) => error,
+        }
+    }
+
     /// A node's data directory.
     pub fn data(&self, node: i32) -> anyhow::Result<PathBuf> {
         Ok(self.own()?.data(node))

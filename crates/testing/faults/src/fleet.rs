@@ -323,6 +323,15 @@ impl Fleet {
         Ok(status.with_context(|| format!("node {id} did not exit within {PATIENCE:?}"))??)
     }
 
+    /// Describes the processes that have ended although nobody waited for them.
+    pub fn unexpected_exits(&mut self) -> Vec<String> {
+        let exits = self.processes.iter_mut().filter_map(|(id, process)| {
+            let status = process.child.as_mut()?.try_wait().ok()??;
+            Some(format!("node {id} exited with {status}"))
+        });
+        exits.collect()
+    }
+
     /// `HOST:PORT,…` of all brokers, for clients.
     pub fn bootstrap(&self) -> String {
         let brokers = self

@@ -10,6 +10,7 @@ mod space;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Context;
 use clap::Parser;
@@ -97,7 +98,10 @@ fn perform(command: Command) -> anyhow::Result<ExitCode> {
 }
 
 fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
-    tokio::runtime::Runtime::new().context("starting the runtime")
+    // Linux kills a node when the thread that started it ends, and `block_in_place` turns a worker into an idle thread.
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.enable_all().thread_keep_alive(Duration::MAX);
+    builder.build().context("starting the runtime")
 }
 
 fn put(text: &str) -> anyhow::Result<()> {

@@ -37,6 +37,11 @@ const TIMELINE_STEP: Duration = Duration::from_millis(100);
 /// A step failed, or something did not happen in time: writes resuming, replicas getting back in sync, a request taking
 /// effect. The cluster may then be in any state.
 pub async fn run(fault: &Fault, testbed: &mut Testbed, round: usize) -> anyhow::Result<Seen> {
+    let outcome = inject_and_check(fault, testbed, round).await;
+    outcome.map_err(|error| testbed.cluster.explain(error))
+}
+
+async fn inject_and_check(fault: &Fault, testbed: &mut Testbed, round: usize) -> anyhow::Result<Seen> {
     let topic = format!("{}-{round}-{:08x}", fault.name, rand::random::<u32>());
     let mut load = load(fault, testbed, &topic);
     let cast = cast(&load, fault.shape).await?;
