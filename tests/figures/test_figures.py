@@ -63,12 +63,25 @@ class Figures(unittest.TestCase):
         self.assertIn("one row for pause-leader on Apache Kafka, but has 0", self.error())
 
     def test_a_missing_benchmark_is_named(self):
-        self.replace(PERFORMANCE, "| 1 KiB, 1,000 partitions |", "| another |")
-        self.assertIn("one 'MB/s' for '1 KiB, 1,000 partitions' on Klamm", self.error())
+        self.replace(PERFORMANCE, "| 1 KiB, 6 partitions |", "| another |")
+        self.assertIn("one 'MB/s' for '1 KiB, 6 partitions' on Klamm", self.error())
 
     def test_results_from_different_machines_are_not_compared(self):
         self.change_result("kill-leader", "Klamm", {"machine": "another"})
-        self.assertIn("ran kill-leader on different machines", self.error())
+        self.assertIn("must come from one machine", self.error())
+
+    def test_results_of_different_builds_are_not_added_up(self):
+        self.change_result("kill-two", "Klamm", {"system": "Klamm 0.1.0 (3a7357e)"})
+        self.assertIn("must come from one build", self.error())
+
+    def test_faults_from_another_processor_stay_out_of_the_readme(self):
+        self.replace(RESULTS, " × ", " × another ")
+        self.change_result("kill-leader", "Klamm", {"write gap": "1234 / 2345 / 3456 ms"})
+        before = self.read("README.md")
+        self.assertEqual(self.error(), "")
+        self.assertIn("1234 / 2345", self.read(RECORD))
+        self.assertEqual(self.read("README.md"), before)
+        self.assertIn(f"but {RESULTS} is for", self.error("--check"))
 
     def test_a_new_way_to_lose_records_must_be_described(self):
         self.change_result("kill-two", "Klamm", {"allowed loss": "1"})
