@@ -149,6 +149,12 @@ impl Side {
     /// Waits until partition 0 has the source's offsets and the same bytes.
     pub async fn equals(&self, source: &Side, topic: &str) {
         self.topic_with(topic, |topic| topic.lag() == Some(0)).await;
+        // A fetch fails if the log start overtakes it, so the offsets must settle first.
+        eventually(async || {
+            let (here, there) = (self.offsets(topic).await, source.offsets(topic).await);
+            (here == there).then_some(()).ok_or((here, there))
+        })
+        .await;
         eventually(async || {
             let here = (self.offsets(topic).await, self.batches(topic).await);
             let there = (source.offsets(topic).await, source.batches(topic).await);
