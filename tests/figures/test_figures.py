@@ -62,6 +62,10 @@ class Figures(unittest.TestCase):
         self.change_result("pause-leader", "Apache Kafka", {"fault": "another"})
         self.assertIn("one row for pause-leader on Apache Kafka, but has 0", self.error())
 
+    def test_a_missing_steal_time_is_named(self):
+        self.change_result("kill-two", "Klamm", {"steal %": ""})
+        self.assertIn("has runs without a steal time", self.error())
+
     def test_a_missing_benchmark_is_named(self):
         self.replace(PERFORMANCE, "| 1 KiB, 6 partitions |", "| another |")
         self.assertIn("one 'MB/s' for '1 KiB, 6 partitions' on Klamm", self.error())
