@@ -211,7 +211,9 @@ def test_expensive_schemas_and_payloads_get_a_final_verdict(judge):
             b'{"a":1}',
             None,
         ),
-        (chain(12_000, 1, {"items": {"$ref": "#"}}), b"[" * 100 + b"]" * 100, "nested too deeply"),
+        (chain(3_000, 2, {"items": {"$ref": "#"}}), b"[" * 100 + b"]" * 100, "nested too deeply"),
+        # An optimised build follows single links without growing the stack, so the reason depends on the build.
+        (chain(12_000, 1, {"type": "array", "items": {"$ref": "#"}}), b"[" * 100 + b"1" + b"]" * 100, "INVALID_RECORD"),
         (chain(13_000, 1, {}), b"1", "more than 50000 values"),
         ({"pattern": "^(?=a)(a+)+\\1$"}, b'"' + b"a" * 60 + b'!"', "schema"),
         ({"pattern": "(.{1000}){1000}"}, b'"a"', "cannot be compiled"),
