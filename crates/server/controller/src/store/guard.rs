@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use klamm_types::Uuid;
 
-use super::database::{self, Batch, Database, from_sled};
+use super::database::{self, Database, from_sled};
 use super::failure::Failure;
 use super::log_store::Recovered;
 use super::rows;
@@ -219,19 +219,7 @@ fn scan(db: &Database, expected: Expected) -> Result<Recovered, Failure> {
     if !belongs {
         return Err(Failure::Damaged("the database belongs to another store".into()));
     }
-    let recovered = rows::scan(db)?;
-    if let Some(purged) = recovered.purged {
-        // Left over from an interrupted purge.
-        let mut left = Batch::default();
-        for key in rows::keys(db, 0..purged.index + 1).map_err(|error| Failure::of("reading the store", error))? {
-            left.remove(key);
-        }
-        if !left.rows.is_empty() {
-            db.apply(left)
-                .map_err(|error| Failure::of("removing purged rows", error))?;
-        }
-    }
-    Ok(recovered)
+    Ok(rows::scan(db)?)
 }
 
 /// How often the threads are checked.

@@ -17,6 +17,8 @@ use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 
 use super::database::{Batch, Database};
+use super::rows::REMOVE_ENTRIES_MAX;
+use super::sweeper::Sweeper;
 use super::sync_time::SyncTime;
 use super::view::View;
 use super::writer::{self, Change, Disk, Done, GROUP_BYTES_MAX};
@@ -32,8 +34,6 @@ pub(super) const PURGED: &str = "purged";
 const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The same for one append to a follower. It is smaller, so that less has to be sent again when a slow link breaks.
 const APPEND_BYTES_MAX: usize = 256 * 1024;
-/// The most entries removed in one batch: sled's readers wait while a batch is applied.
-const REMOVE_ENTRIES_MAX: u64 = if cfg!(test) { 2 } else { 256 };
 
 /// What the store held when it was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,6 +59,7 @@ pub struct LogStore {
     db: Database,
     view: Arc<Mutex<View>>,
     changes: mpsc::Sender<Change>,
+    sweeper: Sweeper,
     pub sync_time: SyncTime,
 }
 
@@ -66,12 +67,17 @@ impl LogStore {
     pub fn start(disk: Disk, recovered: Recovered) -> io::Result<LogStore> {
         let db = disk.db.clone();
         let sync_time = disk.sync_time.clone();
+        let sweeper = disk.sweeper.clone();
+        if let Some(purged) = recovered.purged {
+            sweeper.release(purged);
+        }
         let written = Arc::new(AtomicU64::new(recovered.next_index()));
         let changes = writer::start(disk, written.clone())?;
         Ok(LogStore {
             db,
             view: Arc::new(Mutex::new(View::new(recovered, written))),
             changes,
+            sweeper,
             sync_time,
         })
     }
@@ -109,32 +115,21 @@ impl LogStore {
             .map_err(|_| io::Error::other("the quorum's store closed before it responded"))?
     }
 
-    /// Removes the entries in `range` in batches, from the end backward or from the start forward, so that a crash in
-    /// between leaves no gap. `head` is applied with the first batch.
-    async fn remove(&self, range: Range<u64>, head: Batch, order: Removal) -> io::Result<()> {
-        let mut batch = head;
-        let mut rest = range;
-        loop {
-            let part = match order {
-                Removal::FromStart => rest.start..rest.end.min(rest.start.saturating_add(REMOVE_ENTRIES_MAX)),
-                Removal::FromEnd => rest.start.max(rest.end.saturating_sub(REMOVE_ENTRIES_MAX))..rest.end,
-            };
-            let next_index = match order {
-                Removal::FromStart => {
-                    rest.start = part.end;
-                    None
-                }
-                Removal::FromEnd => {
-                    rest.end = part.start;
-                    Some(part.start)
-                }
-            };
-            self.change_and_wait(batch, part, next_index).await?;
-            if rest.is_empty() {
-                return Ok(());
-            }
-            batch = Batch::default();
+    /// Removes the entries in `range` in batches, from the end backward, so that a crash in between leaves no gap.
+    async fn remove(&self, mut range: Range<u64>) -> io::Result<()> {
+        while !range.is_empty() {
+            let start = range.start.max(range.end.saturating_sub(REMOVE_ENTRIES_MAX));
+            self.change_and_wait(Batch::default(), start..range.end, Some(start))
+                .await?;
+            range.end = start;
         }
+        Ok(())
+    }
+
+    /// The number of rows in the log, including the rows of purged entries.
+    #[cfg(test)]
+    pub(super) fn row_count(&self) -> usize {
+        self.db.range(codec::log_keys()).count()
     }
 
     /// Reads entries in `range`, at most `bytes_max` bytes but at least one entry.
@@ -159,12 +154,6 @@ impl LogStore {
         }
         Ok(entries)
     }
-}
-
-#[derive(Clone, Copy)]
-enum Removal {
-    FromStart,
-    FromEnd,
 }
 
 fn to_range(range: &impl RangeBounds<u64>) -> Range<u64> {
@@ -308,15 +297,17 @@ impl RaftLogStorage<Types> for LogStore {
         crate::test_simulation::truncating(removed.end - removed.start);
         #[cfg(test)]
         if crate::test_simulation::is_planted(crate::test_simulation::Planted::TruncateFromStart) {
-            return self.remove(removed, Batch::default(), Removal::FromStart).await;
+            self.remove(removed.start..removed.start + 1).await?;
         }
-        self.remove(removed, Batch::default(), Removal::FromEnd).await
+        self.remove(removed).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
-        let removed = self.view.lock().purge(log_id);
-        let mut head = Batch::default();
-        head.insert(codec::state_key(PURGED), rows::seal_log_id(&log_id));
-        self.remove(removed, head, Removal::FromStart).await
+        self.view.lock().purge(log_id);
+        let mut batch = Batch::default();
+        batch.insert(codec::state_key(PURGED), rows::seal_log_id(&log_id));
+        self.change_and_wait(batch, 0..0, None).await?;
+        self.sweeper.release(log_id);
+        Ok(())
     }
 }

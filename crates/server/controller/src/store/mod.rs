@@ -11,6 +11,7 @@ pub mod identity;
 mod log_store;
 mod open;
 mod rows;
+mod sweeper;
 pub mod sync_time;
 #[cfg(test)]
 pub mod test_model;

@@ -8,9 +8,12 @@ use klamm_proto::quorum::v1 as wire;
 use prost::Message;
 
 use super::codec::{self, CodecError};
-use super::database::{Database, Pair};
+use super::database::{Batch, Database, Pair};
 use super::log_store::{COMMITTED, PURGED, Recovered, VOTE};
 use crate::raft::{Entry, LogId, Vote, convert};
+
+/// The most entries removed in one batch: sled's readers wait while a batch is applied.
+pub const REMOVE_ENTRIES_MAX: u64 = if cfg!(test) { 2 } else { 256 };
 
 /// Why a store cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -39,13 +42,14 @@ pub fn seal_log_id(id: &LogId) -> Vec<u8> {
     codec::seal(&convert::log_id_to_wire(id).encode_to_vec())
 }
 
-/// The keys of all rows whose entries lie in `range`.
-pub fn keys(db: &Database, range: Range<u64>) -> io::Result<Vec<Vec<u8>>> {
-    if range.is_empty() {
-        return Ok(Vec::new());
+/// Removes the rows of the entries in `range`, and applies `batch` in the same atomic step.
+pub fn remove(db: &Database, range: Range<u64>, mut batch: Batch) -> io::Result<()> {
+    if !range.is_empty() {
+        for row in db.range(codec::log_key(range.start, 0)..codec::log_key(range.end, 0)) {
+            batch.remove(row?.0);
+        }
     }
-    let rows = db.range(codec::log_key(range.start, 0)..codec::log_key(range.end, 0));
-    rows.map(|row| row.map(|(key, _)| key)).collect()
+    db.apply(batch)
 }
 
 /// Reads entries in `range`, at most `bytes_max` bytes but at least one entry. Returns them with their size. A missing
@@ -89,7 +93,7 @@ pub fn scan(db: &Database) -> Result<Recovered, ScanError> {
         let (index, sealed) = sealed?;
         let entry = entry(index, sealed)?;
         if recovered.purged.is_some_and(|purged| index <= purged.index) {
-            // Left over from a purge that was interrupted before all rows were removed.
+            // The sweeper has not removed this entry yet.
             continue;
         }
         if index != due {

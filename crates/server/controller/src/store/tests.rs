@@ -15,7 +15,7 @@ use openraft::vote::RaftLeaderId;
 use tempfile::TempDir;
 
 use super::*;
-use crate::raft::{Command, Entry, Feed, LeaderId, LogId, Payload, StateMachine, Types, Vote};
+use crate::raft::{Command, Entry, Feed, LeaderId, LogId, Payload, StateMachine, Types, Vote, snapshot};
 
 pub fn owner(store: u128) -> Owner {
     Owner {
@@ -136,6 +136,26 @@ async fn truncation_and_purge_survive_a_restart() {
     assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(id(7)));
     log.purge(id(3)).await.unwrap();
     assert_eq!(log.get_log_state().await.unwrap().last_purged_log_id, Some(id(3)));
+    assert_eq!(log.try_get_log_entries(0..).await.unwrap().len(), 4);
+
+    assert_eq!(log.row_count(), 8, "a purge does not wait for the removal of its rows");
+    log.save_vote(&vote()).await.unwrap();
+    assert_eq!(log.row_count(), 6);
+    drop(log);
+    let state = snapshot::State {
+        applied: Some(id(3)),
+        ..snapshot::State::default()
+    };
+    snapshot::write(folder.path(), &state.encode()).unwrap();
+    let mut log = open(folder.path(), &owner(6)).unwrap().log;
+    for _ in 0..2 {
+        log.save_vote(&vote()).await.unwrap();
+        assert_eq!(
+            log.row_count(),
+            4,
+            "the removal resumes, and ends at the first live entry"
+        );
+    }
     assert_eq!(log.try_get_log_entries(0..).await.unwrap().len(), 4);
 }
 

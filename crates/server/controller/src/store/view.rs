@@ -85,17 +85,15 @@ impl View {
         removed
     }
 
-    /// Forgets everything up to `upto`. Returns the entries that have to be removed from sled.
-    pub fn purge(&mut self, upto: LogId) -> Range<u64> {
+    /// Forgets everything up to `upto`.
+    pub fn purge(&mut self, upto: LogId) {
         let next = upto.index + 1;
-        let removed = self.first_index..next.min(self.next_index()).max(self.first_index);
         while let Some((_, size)) = self.tail.pop_front_if(|(entry, _)| entry.log_id.index < next) {
             self.tail_bytes -= size;
         }
         self.purged = self.purged.max(Some(upto));
         self.last = self.last.max(Some(upto));
         self.first_index = self.first_index.max(next);
-        removed
     }
 
     /// The part of `range` that has to be read from sled, and the entries of the rest.
@@ -177,9 +175,9 @@ mod tests {
         assert!(view.accept(entries(11..12)).is_err());
         assert_eq!(view.truncate_after(Some(id(6))), 7..10);
         assert_eq!(view.last, Some(id(6)));
-        assert_eq!(view.purge(id(3)), 0..4);
+        view.purge(id(3));
         assert_eq!(indexes(&view.split(0..99).1), [4, 5, 6]);
-        assert_eq!(view.purge(id(20)), 4..7);
+        view.purge(id(20));
         assert_eq!((view.last, view.split(0..99).1.len()), (Some(id(20)), 0));
         view.accept(entries(21..22)).unwrap();
         assert_eq!(indexes(&view.split(0..99).1), [21]);

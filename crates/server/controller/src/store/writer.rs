@@ -24,6 +24,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::database::{self, Batch, Database, from_sled};
+use super::sweeper::Sweeper;
 use super::sync_time::SyncTime;
 use super::{codec, rows};
 use crate::raft::{StoreId, Types};
@@ -75,6 +76,7 @@ pub struct Disk {
     /// `None` in the model, which has no files.
     files: Option<Files>,
     pub sync_time: SyncTime,
+    pub sweeper: Sweeper,
 }
 
 struct Files {
@@ -95,6 +97,7 @@ impl Disk {
             db: Database::Sled(db),
             files: Some(Files { data, mark }),
             sync_time: SyncTime::default(),
+            sweeper: Sweeper::default(),
         })
     }
 
@@ -104,6 +107,7 @@ impl Disk {
             db: Database::Model(model),
             files: None,
             sync_time: SyncTime::default(),
+            sweeper: Sweeper::default(),
         }
     }
 
@@ -197,12 +201,12 @@ impl Group {
     }
 
     fn apply(&mut self, disk: &Disk) -> io::Result<()> {
-        self.batches.drain(..).try_for_each(|(mut batch, removed)| {
-            for key in rows::keys(&disk.db, removed)? {
-                batch.remove(key);
-            }
-            disk.db.apply(batch)
-        })
+        if self.needs_sync() {
+            disk.sweeper.sweep(&disk.db)?;
+        }
+        self.batches
+            .drain(..)
+            .try_for_each(|(batch, removed)| rows::remove(&disk.db, removed, batch))
     }
 
     fn needs_sync(&self) -> bool {

@@ -48,10 +48,9 @@ fn seeds_elect_one_successor_in_every_environment() {
         for &environment in environments {
             for (ending, local_max) in [(Ending::Killed, 700), (Ending::Silent, 2_000)] {
                 print!("seed {seed}, {environment:?}, {ending:?}: ");
-                let (took, leaderships) = run_failover(seed, environment, ending).unwrap();
+                let took = run_failover(seed, environment, ending).unwrap_or_else(|failure| panic!("{failure}"));
                 println!("{took:?}");
                 assert!(took < Duration::from_millis(local_max) + environment.commit_time() * 20);
-                assert_eq!(leaderships, 2);
             }
         }
     }

@@ -56,8 +56,8 @@ pub enum Ending {
     Silent,
 }
 
-/// Founds a quorum of three, and lets its leader fail. Returns the time of the failover, and the number of leaderships.
-pub fn run_failover(seed: u64, environment: Environment, ending: Ending) -> Result<(Duration, usize), String> {
+/// Founds a quorum of three, and lets its leader fail. Returns the time of the failover to its only successor.
+pub fn run_failover(seed: u64, environment: Environment, ending: Ending) -> Result<Duration, String> {
     let _simulation = Simulation::begin(seed, None);
     let plan = Plan {
         founders: 3,
@@ -67,7 +67,8 @@ pub fn run_failover(seed: u64, environment: Environment, ending: Ending) -> Resu
     };
     let mut world = World::new(seed, &plan, Timeline::default());
     world.enter(environment);
-    Ok((world.fail_over(ending)?, world.judge.leaderships()))
+    let outcome = world.fail_over(ending);
+    outcome.map_err(|problem| format!("{problem}\n{}", world.timeline.lines().join("\n")))
 }
 
 pub struct World {
@@ -155,6 +156,7 @@ impl World {
         self.until_written(WRITES_AFTER)?;
         let old = self.leader().ok_or("no controller is active")?;
         let began = self.at_ms;
+        self.timeline.say(format!("{old} fails: {ending:?}"));
         match ending {
             Ending::Killed => self.crash(old, HEALING_MS, Loss::All),
             Ending::Silent => {
@@ -169,7 +171,10 @@ impl World {
         self.until_written(1)?;
         let took = Duration::from_millis(self.at_ms - began);
         self.until_written(WRITES_AFTER)?;
-        Ok(took)
+        match self.judge.leaderships() {
+            2 => Ok(took),
+            count => Err(format!("{count} leaderships instead of 2")),
+        }
     }
 
     fn until_written(&mut self, writes: u64) -> Result<(), String> {
