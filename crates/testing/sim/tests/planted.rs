@@ -30,8 +30,6 @@ fn catches_needed() -> usize {
 /// The number of seeds within which a bug must be caught.
 const fn seeds_for(bug: Bug) -> u64 {
     match bug {
-        // Shows only if a whole ISR loses power while its topic changes from `replicated` to `fsync`.
-        Bug::TrustLostPageCache => 4 * SEEDS,
         // Show only if a disk fails, which happens in a third of the seeds.
         Bug::LeadOnAfterFailedAppend | Bug::TrustEmptyDirectory | Bug::TrustPageCache => 2 * SEEDS,
         // Shows only if the power fails soon after a half of the journal was used again.
@@ -101,10 +99,9 @@ const NEED_TIERING: [Bug; 5] = [
 const NEED_DISKS: [Bug; 2] = [Bug::SwitchToUnsyncedCopy, Bug::ResumeUnansweredSwitch];
 /// The first seeds that catch the rare bugs, from the table that this test prints. The search begins there and wraps
 /// around, so an outdated entry only costs time.
-const LATE_SEEDS: [(Bug, u64); 12] = [
+const LATE_SEEDS: [(Bug, u64); 11] = [
     (Bug::LeadOnAfterFailedAppend, 246),
     (Bug::TrustEmptyDirectory, 38),
-    (Bug::TrustLostPageCache, 261),
     (Bug::TrustPageCache, 53),
     (Bug::AcceptLateCopy, 33),
     (Bug::PromoteAtZeroLag, 93),
