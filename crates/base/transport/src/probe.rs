@@ -56,7 +56,7 @@ pub enum Probed {
     NoAnswer,
 }
 
-/// Connects until the connection is refused or a node identifies itself, for at most [`TIMEOUT`], or [`SILENCE_MAX`] if
+/// Connects until the connection is refused or a node identifies itself, for at most `TIMEOUT`, or `SILENCE_MAX` if
 /// the address is silent. A node of another cluster, or with another id, is reported as another incarnation. A
 /// connection that opens and then breaks is no answer: a proxy accepts connections for a dead process, and the kernel
 /// for a stopped one. Silence is limited because the address of a killed container refuses connections only for a

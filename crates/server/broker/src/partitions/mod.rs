@@ -138,7 +138,7 @@ impl Partitions {
     }
 
     /// The gRPC service that followers call. Its server must allow the frame and window sizes given in
-    /// [`crate::replica`], and run on the data runtime.
+    /// the `grpc` module, and run on the data runtime.
     pub fn replica_service(&self) -> ReplicaService<Shared> {
         ReplicaService::server(Arc::clone(&self.shared))
     }
