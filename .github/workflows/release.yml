@@ -1,4 +1,4 @@
-# Builds a release on a machine of each architecture. For a tag, the files are attached to a draft release.
+# Builds a release on a machine of each architecture. For a tag, the files are attached to a draft release if the full tests pass.
 name: release
 
 on:
@@ -13,6 +13,9 @@ env:
   RUSTUP_TOOLCHAIN: "1.95"
 
 jobs:
+  tests:
+    uses: ./.github/workflows/full.yml
+
   build:
     strategy:
       matrix:
@@ -52,7 +55,7 @@ jobs:
 
   draft:
     if: github.ref_type == 'tag'
-    needs: [build, client]
+    needs: [tests, build, client]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:

@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154 # scripts/test sets target, tested and quick
 # The steps of scripts/test, in the order in which they run. Each has a declaration and a function run_NAME.
 #   step NAME BUDGET [needs=TOOL,...] [wants=TOOL,...] [reads=PATH,...] [by=prove]
-# BUDGET  seconds for the quick form on two cores. The budgets of a plain run may add up to BUDGET_TOTAL at most.
+# BUDGET  seconds for the quick form on two cores, or `-`. The budgets of a plain run may add up to BUDGET_TOTAL at most.
 # needs   without these tools (scripts/gate/tools.sh) the step is skipped. `binaries` and `build` are made on demand.
 # wants   without these tools the step runs, but leaves out some tests.
 # reads   the step runs again when these files or the binaries change. Without `reads` it always runs.
@@ -9,6 +9,15 @@
 
 # shellcheck disable=SC2034 # used by scripts/gate/runner.sh
 BUDGET_TOTAL=1800
+# CI=true allows the skips that contain one of these texts, because no package or right would make the test run.
+# shellcheck disable=SC2034
+EXCUSED_SKIPS=(
+  'io_uring' 'this machine has no IPv6'
+  # Limits of third-party clients.
+  'kafka-python 2.0 has no static members' 'kafka-python 2.3 calls acks=0 records sent' 'needs a token endpoint'
+  # Tests that this project does not own.
+  'acceptance: ' 'Kafka may have disabled it'
+)
 rust='Cargo.toml,Cargo.lock,crates,proto,tests/Cargo.toml,tests/*.rs,tests/data'
 python=deploy/python,tests/lib,tests/clients,tests/runbooks,tests/data
 
@@ -39,8 +48,9 @@ run_lint() {
 step scripts 15 needs=venv,shellcheck reads=.
 run_scripts() { scripts/lint/run; }
 
-step gate 8 needs=venv reads=scripts/test,scripts/gate,tests/gate
-run_gate() { "$(tests/clients/environment lint)/bin/pytest" -q -p no:cacheprovider tests/gate; }
+# Tests this runner, and that the steps reach every test in the tree.
+step gate 8 needs=venv reads=.
+run_gate() { "$(tests/clients/environment lint)/bin/pytest" -q -p no:cacheprovider tests/gate ${quick:+-k 'not forgotten'}; }
 
 step figures 2 needs=python reads=.
 run_figures() { python3 tests/figures/test_figures.py; }
@@ -62,18 +72,21 @@ run_packages() {
 step structure 5 needs=build reads=.
 run_structure() { scripts/lib/cargo-test --test structure; }
 
-step units 378 needs=build wants=strace,namespaces,fuse reads="$rust",.config,deploy,docs/reference
+step units 378 needs=build wants=strace,namespaces,tun,fuse,java reads="$rust",.config,deploy,docs/reference
 run_units() {
   # Under nextest, a test that shares a cluster with others of its executable exits without removing the cluster's data.
   TMPDIR=$(mktemp -d)
   export TMPDIR
   chmod 1777 "$TMPDIR"
   trap 'rm -rf "$TMPDIR"' EXIT
+  # The steps structure, planted and sdk run the tests that are left out here.
   if cargo nextest --version >/dev/null 2>&1; then
-    scripts/lib/cargo-test --nextest --lib --bins --tests --filterset 'not (binary(=planted) or binary(=structure))'
+    scripts/lib/cargo-test --nextest --lib --bins --tests \
+      --filterset 'not (binary(=planted) or binary(=structure) or test(=the_leader_dies) or test(=failover::a_coordinator_dies))'
   else
-    # The option is one word, or the network test would take the name for a filter.
-    scripts/lib/cargo-test --lib --bins --tests --no-fail-fast -- --skip=every_planted_bug_is_caught
+    # Each option is one word, or the network test would take the name for a filter.
+    scripts/lib/cargo-test --lib --bins --tests --no-fail-fast -- \
+      --skip=every_planted_bug_is_caught --skip=the_leader_dies --skip=a_coordinator_dies
   fi
 }
 
@@ -85,7 +98,7 @@ run_docs() {
 
 step seeds 20 needs=binaries reads=scripts/gate
 run_seeds() {
-  local seeds=0..1000
+  local seeds=$TEST_SEED..$((TEST_SEED + 1000))
   # The unit tests run the first 40.
   [ -z "$quick" ] || seeds=40..200
   "$tested/klamm-sim" --seeds "$seeds"
@@ -103,8 +116,8 @@ run_clients() { tests/clients/run "$tested/klamm" ${quick:+--quick}; }
 
 step applications 18 needs=venv,build wants=java reads="$python",tests/applications,docs/guide/applications.md,crates/client,scripts/kafka-peer
 run_applications() {
-  local languages=(python rust)
-  [ -n "$(missing java)" ] || languages+=(java)
+  local languages=()
+  [ -z "$(missing java)" ] || languages=(python rust)
   # The Rust program is an example beside the debug build.
   tests/applications/run "$target/debug/klamm" "${languages[@]}"
 }
@@ -125,7 +138,7 @@ run_sdk() {
   tests/clients/with-cluster "$tested/klamm" --set group_consumer_session_timeout_ms=8000 -- tests/clients/test_sdk
 }
 
-step faults 35 needs=binaries wants=namespaces,fuse reads=scripts/gate
+step faults 35 needs=binaries wants=namespaces,tun,fuse reads=scripts/gate
 run_faults() {
   local faults=(--quick --runs 2 --at-once 3)
   [ -z "$quick" ] || faults=(kill-leader-and-controller power-loss reset-connections transactions-kill-coordinator)
@@ -133,8 +146,9 @@ run_faults() {
   [ -n "$quick" ] || "$tested/klamm-faults" run kill-leader --tls
 }
 
-step tiering 30 needs=venv,weed,binaries reads="$python",tests/tiering
-run_tiering() { tests/tiering/run "$tested/klamm" ${quick:+--quick}; }
+# A static binary cannot preload another clock, so the tests of clocks always use the debug build.
+step tiering 30 needs=venv,weed,build,binaries reads="$python",tests/tiering
+run_tiering() { DYNAMIC_KLAMM=$target/debug/klamm tests/tiering/run "$tested/klamm" ${quick:+--quick}; }
 
 step check 15 needs=venv,binaries reads="$python",tests/check,docs/examples
 run_check() { tests/check/run "$tested/klamm" ${quick:+--quick}; }
@@ -181,6 +195,40 @@ run_demos() { tests/containers/demos "$tested/klamm" ${quick:+scripts/demo-kill-
 
 step helm 30 needs=helm,venv reads="$python",tests/kubernetes,deploy,docs/guide by=prove
 run_helm() { tests/kubernetes/run chart; }
+
+# The remaining steps have no quick form, and so no budget.
+step java - needs=venv,openssl,java,binaries reads="$python",scripts/kafka-peer by=prove
+run_java() { tests/clients/run "$tested/klamm" java java-4.4.0; }
+
+step franz-go - needs=venv,openssl,go,binaries reads="$python" by=prove
+run_franz-go() { tests/clients/run "$tested/klamm" franz-go; }
+
+step silent-host - needs=venv,java,go,kcat,binaries reads="$python",scripts/kafka-peer by=prove
+run_silent-host() { tests/clients/run "$tested/klamm" silent-host; }
+
+step ecosystem - needs=venv,java,go,binaries reads="$python",tests/ecosystem,scripts/kafka-peer by=prove
+run_ecosystem() { tests/ecosystem/run "$tested/klamm"; }
+
+step kafka-suite - needs=python,java,namespaces,binaries reads="$python",tests/kafka-suite by=prove
+run_kafka-suite() { tests/kafka-suite/run "$tested/klamm"; }
+
+step kafka-tools - needs=venv,java,binaries reads="$python",tests/kafka-commands,scripts/kafka-peer,docs by=prove
+run_kafka-tools() {
+  tests/kafka-commands/run "$tested/klamm" --java
+  tests/runbooks/reassign-with-java "$tested/klamm"
+}
+
+step mixed-versions - needs=venv,binaries reads="$python",tests/upgrade by=prove
+run_mixed-versions() { tests/upgrade/mixed "$tested/klamm"; }
+
+step first-run - needs=root,containers,namespaces,binaries reads=. by=prove
+run_first-run() { tests/containers/first-run "$tested/klamm"; }
+
+step testcontainers - needs=venv,containers,busybox,nc,java,go,npm,binaries reads="$python",tests/testcontainers,deploy,scripts by=prove
+run_testcontainers() { tests/testcontainers/run "$tested/klamm"; }
+
+step kubernetes - needs=venv,openssl,namespaces,helm,kubernetes,binaries reads="$python",tests/kubernetes,deploy by=prove
+run_kubernetes() { tests/kubernetes/run cluster "$tested/klamm"; }
 
 # Each step installs its own packages if they are missing. A plain run installs them in advance, beside the build.
 install_packages() {

@@ -1,8 +1,14 @@
 # shellcheck shell=bash
-# Finds out which of the tools that the steps of scripts/test need are missing on this machine.
+# Finds out which of the tools that the steps of scripts/test need are missing on this machine, and which packages have them.
 
-have() { command -v "$1" >/dev/null; }
+have() { type "$@" >/dev/null 2>&1; }
 works() { "$@" >/dev/null 2>&1; }
+
+# A tool that Debian lacks, or has only in an old version, goes into TOOL-install in this folder.
+prefixes=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+for tool in nextest go helm kubernetes; do PATH+=:$prefixes/$tool-install/bin; done
+# An ordinary user's PATH lacks the folder of dockerd and chroot.
+PATH+=:/usr/sbin
 
 # Prints why a tool can't be used here, or nothing if it can.
 missing() { # TOOL
@@ -13,15 +19,18 @@ missing() { # TOOL
   python) works python3 -c 'import sys; assert sys.version_info >= (3, 11)' || echo "no Python 3.11" ;;
   # Debian has the module venv even without the package python3-venv, but not ensurepip.
   venv) works python3 -c 'import sys, ensurepip; assert sys.version_info >= (3, 11)' || echo "no Python 3.11 with venv" ;;
-  java) { have java && have javac && have mvn; } || echo "no JDK with Maven" ;;
+  java) have java javac mvn || echo "no JDK with Maven" ;;
+  nextest) have cargo-nextest || echo "no cargo-nextest" ;;
+  kubernetes) have etcd kube-apiserver kube-controller-manager kube-scheduler kubectl || echo "no Kubernetes control plane" ;;
   weed) [ -n "${WEED:-}" ] || have weed || have micromamba || echo "no SeaweedFS, and no micromamba to install it" ;;
   chromium) have "${CHROMIUM:-chromium}" || echo "no Chromium" ;;
   namespaces) { have nsenter && works unshare --map-root-user --net --mount ip link set lo up; } || echo "no user namespaces with ip" ;;
+  root) [ "$EUID" = 0 ] || echo "no root" ;;
+  tun) [ -w /dev/net/tun ] || echo "no access to /dev/net/tun" ;;
   fuse) { [ "$EUID" = 0 ] && [ -e /dev/fuse ]; } || echo "no root with /dev/fuse" ;;
   containers)
-    works docker version || { echo "no Docker engine" && return; }
-    works scripts/lib/compose version || { echo "no docker compose" && return; }
-    [ -n "${IMAGE_WITH_LIBRARIES:-}" ] || works scripts/lib/release-target static || echo "no musl target"
+    works docker version || { echo "no Docker engine that this user can reach" && return; }
+    works scripts/lib/compose version || echo "no docker compose"
     ;;
   *) have "$1" || echo "no $1" ;;
   esac
@@ -35,4 +44,33 @@ missing_of() { # TOOL,...
     [ -z "$reason" ] || reasons+=${reasons:+, }$reason
   done
   echo "$reasons"
+}
+
+# Prints a line `INSTALLER PACKAGE...` for each part of a tool that is not installed. Fails for an unknown tool.
+packages_of() { # TOOL
+  local packages
+  case $1 in
+  busybox | chromium | curl | kcat | openssl | shellcheck | strace) packages="apt-get $1" ;;
+  cc) packages="apt-get gcc libc6-dev" ;;
+  go) packages="micromamba go-nocgo" ;;
+  java) packages="apt-get default-jdk-headless maven" ;;
+  npm) packages="apt-get nodejs npm" ;;
+  promtool) packages="apt-get prometheus" ;;
+  python | venv) packages="apt-get python3 python3-venv" ;;
+  clippy | rustfmt) packages="rustup $1" ;;
+  helm) packages="micromamba kubernetes-helm" ;;
+  kubernetes) packages="micromamba etcd kubernetes-server kubernetes-client" ;;
+  nextest) packages="micromamba cargo-nextest" ;;
+  nc) have nc.openbsd || echo apt-get netcat-openbsd ;;
+  # These two can be installed and yet unusable.
+  namespaces) have ip unshare nsenter || echo apt-get iproute2 util-linux ;;
+  containers)
+    have docker dockerd iptables || echo apt-get docker.io iptables
+    works docker compose version || have docker-compose || echo apt-get docker-compose
+    ;;
+  # No package grants rights, and the steps make the other three.
+  root | fuse | tun | build | binaries | weed) ;;
+  *) return 1 ;;
+  esac
+  [ -z "${packages:-}" ] || [ -z "$(missing "$1")" ] || echo "$packages"
 }

@@ -5,6 +5,7 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 STEPS = """
 BUDGET_TOTAL=10
+EXCUSED_SKIPS=('no IPv6')
 ran() { echo "$1" >>"$target/ran"; }
 step build 1
 run_build() { mkdir -p "$tested"; cp program "$tested/klamm"; }
@@ -25,6 +27,10 @@ step optional 1 needs=no-such-tool by=prove
 run_optional() { ran optional; }
 step partial 1 wants=no-such-tool by=prove
 run_partial() { ran partial; }
+step scripted - reads=body by=prove
+run_scripted() { ran scripted; source ./body; }
+step browser 1 needs=chromium by=prove
+run_browser() { ran browser; }
 install_packages() { :; }
 """
 
@@ -33,7 +39,8 @@ class Gate:
     def __init__(self, root):
         self.root = root
         shutil.copytree(ROOT / "scripts/gate", root / "scripts/gate")
-        shutil.copy(ROOT / "scripts/test", root / "scripts/test")
+        for script in ("scripts/test", "scripts/install-tools"):
+            shutil.copy(ROOT / script, root / script)
         files = {"scripts/gate/steps.sh": STEPS, ".gitignore": "target\n", "program": "1"}
         for name, text in {**files, "first.txt": "good", "second.txt": ""}.items():
             self.write(name, text)
@@ -73,7 +80,7 @@ def test_a_failure_ends_its_step_but_not_the_run_and_only_that_step_runs_again(g
     gate.write("first.txt", "bad")
     assert gate.run() == (1, ["first", "second"])
     assert re.search(r"^second +passed +\d+ s +1 s", gate.output, re.MULTILINE)
-    assert gate.output.endswith("    scripts/test --quick first\n")
+    assert gate.output.endswith("    TEST_SEED=0 scripts/test --quick first\n2 passed, 1 failed, 0 skipped\n")
     assert gate.run("--quick", "first") == (1, ["first"])
     gate.write("first.txt", "good")
     assert gate.run() == (0, ["first", "after-first"])
@@ -107,9 +114,63 @@ def test_a_failed_build_holds_back_only_the_steps_that_need_it(gate):
 def test_missing_tools_are_named_and_fail_only_in_ci(gate):
     assert gate.run("optional", "partial") == (0, ["partial"])
     assert "skipped optional: no no-such-tool\nskipped some tests of partial: no no-such-tool\n" in gate.output
+    assert gate.output.endswith("\n1 passed, 0 failed, 2 skipped\n")
     assert gate.run("optional", CI="true")[0] == 1
     assert gate.run("partial", CI="true")[0] == 1
-    assert gate.run("fist")[0] == 2
+    assert gate.run("fist")[0] == gate.run("--quick", "scripted")[0] == 2
+
+
+def test_every_kind_of_skip_counts_even_if_the_step_does_not_run_again(gate):
+    gate.write("test_a.py", "import pytest\n@pytest.mark.parametrize('n', [1, 2])\ndef test(n): pytest.skip('no JDK')")
+    printed = [
+        "skipped: cut (needs `ip` (iproute2), /dev/net/tun (denied)), full-disk (needs root)",
+        "\ufe63 a page (0.2ms) # no screen",
+        "\ufe63 another page (0.1ms) # test name does not match pattern",
+        "ok 3 - a unit # SKIP no clock",
+        "-- a demo: skipped, only root can play it",
+    ]
+    gate.write("printed", "\n".join(printed))
+    rust = "cd /; echo 'ring::writes: no io_uring' >>\"$TEST_SKIPS\""
+    gate.write("body", f"'{sys.executable}' -m pytest -q test_a.py; cat printed; {rust}")
+    for ran in (["scripted"], []):
+        assert gate.run("scripted") == (0, ran)
+        assert re.findall("^skipped scripted: (.*)", gate.output, re.MULTILINE) == [
+            "ring::writes: no io_uring",
+            *["test_a.py:3: no JDK"] * 2,
+            "cut: needs `ip` (iproute2), /dev/net/tun (denied)",
+            "full-disk: needs root",
+            "a page: no screen",
+            "a unit: no clock",
+            "a demo: only root can play it",
+        ]
+        assert gate.output.endswith("\n1 passed, 0 failed, 8 skipped\n")
+    for reason, status in (("no JDK", 1), ("no IPv6", 0)):
+        gate.write("body", f"echo 'a test: skipped, {reason}'")
+        assert gate.run("scripted", CI="true")[0] == status
+        assert gate.output.endswith(", 1 skipped\n")
+
+
+def test_the_printed_command_installs_what_an_ordinary_user_lacks(gate):
+    (gate.root / "bin").mkdir()
+    apt_get = '[ "$AS_ROOT" ] && case "$*" in install*chromium) cp bin/id bin/a-browser; esac'
+    for name, text in {"id": "echo 1000", "sudo": 'AS_ROOT=$ALLOWED "$@"', "apt-get": apt_get}.items():
+        gate.write(f"bin/{name}", f"#!/bin/sh\n{text}\n")
+        (gate.root / "bin" / name).chmod(0o755)
+    machine = {"PATH": f"{gate.root}/bin:{os.environ['PATH']}", "CHROMIUM": "a-browser"}
+    assert gate.run("browser", "optional", **machine) == (0, [])
+    command = gate.output.splitlines()[-2].split()
+    assert command == ["scripts/install-tools", "chromium"]
+    for allowed, status in (("", 1), ("yes", 0), ("", 0)):
+        assert subprocess.call(command, cwd=gate.root, env={**machine, "ALLOWED": allowed}) == status
+    assert gate.run("browser", **machine) == (0, ["browser"])
+
+
+def test_a_step_gets_the_seed_and_runs_again_with_another(gate):
+    gate.write("body", 'ran "$(printenv TEST_SEED)"')
+    assert gate.run("scripted") == (0, ["scripted", "0"])
+    assert gate.run("scripted", TEST_SEED="4294967295") == (0, ["scripted", "4294967295"])
+    for wrong in ("4294967296", "-1", "08", "fresh"):
+        assert gate.run("scripted", TEST_SEED=wrong) == (2, [])
 
 
 def test_a_step_that_hangs_is_stopped_with_its_children(gate):
@@ -126,6 +187,12 @@ def test_an_interrupted_run_prints_its_summary(gate):
     assert process.returncode == 130
     assert re.search(r"^first +passed.*\nslow +stopped", output, re.MULTILINE), output
     assert gate.child_has_ended()
+
+
+def test_the_table_of_packages_has_every_tool_of_the_real_steps():
+    each = 'for tool in $tools; do echo "$tool"; packages_of "$tool"; done'
+    script = f"source scripts/gate/tools.sh; missing() {{ :; }}; tools=$(scripts/test --tools --full); {each}"
+    subprocess.run(["bash", "-ec", script], cwd=ROOT, check=True)
 
 
 def test_the_budgets_of_the_real_steps_fit_the_total():

@@ -51,6 +51,7 @@ class Clocks:
 
 @pytest.fixture
 def clocks(start, tmp_path, monkeypatch):
+    monkeypatch.setenv("KLAMM", os.environ.get("DYNAMIC_KLAMM", os.environ["KLAMM"]))
     if b"libc.so" not in subprocess.run(["ldd", os.environ["KLAMM"]], capture_output=True).stdout:
         pytest.skip("a static binary cannot preload another clock")
     library, source = tmp_path / "clock.so", Path(__file__).with_name("skewed_clock.c")

@@ -1,4 +1,4 @@
-"""Reads tiered records with Java's consumer. `scripts/kafka-peer/cluster setup` fetches the jars."""
+"""Reads tiered records with Java's consumer."""
 
 import os
 import shutil
@@ -12,7 +12,12 @@ from topics import create, producer, wait_until_tiered, write
 
 JARS = Path(os.environ.get("KAFKA_HOME") or Path(tempfile.gettempdir()) / "kafka-peer") / "lib"
 
-pytestmark = pytest.mark.skipif(not (shutil.which("java") and JARS.exists()), reason="needs Java and Kafka's jars")
+
+@pytest.fixture(scope="module", autouse=True)
+def jars():
+    if not shutil.which("mvn"):
+        pytest.skip("needs Java and Maven")
+    subprocess.run([Path(__file__).parents[2] / "scripts/kafka-peer/cluster", "setup"], check=True)
 
 
 def consume(cluster, count, isolation):

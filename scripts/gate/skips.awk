@@ -1,0 +1,37 @@
+# Reads the output of a step, and prints `TEST: REASON` for each test that was skipped.
+{ gsub(/\033\[[0-9;]*m/, "") }
+
+# pytest -rs: `SKIPPED [COUNT] FILE:LINE: REASON`
+/^SKIPPED \[[0-9]+\] / {
+  count = substr($2, 2) + 0
+  sub(/^SKIPPED [^ ]+ /, "")
+  while (count-- > 0) print
+  next
+}
+
+# Node: `﹣ TEST (1ms) # REASON`, or `ok 1 - TEST # SKIP REASON`. Node 20 also lists the tests that were not selected.
+/^ *﹣ .* # / || /^ *ok [0-9]+ - .* # SKIP/ {
+  sub(/^ *(﹣|ok [0-9]+ -) /, "")
+  sub(/( \([0-9.]+ms\))? # (SKIP )?/, ": ")
+  if (!/test name does not match pattern$/) print
+  next
+}
+
+# klamm-faults: `skipped: FAULT (REASON), FAULT (REASON)`
+/^skipped: [a-z0-9-]+ \(.*\)$/ {
+  rest = substr($0, 10, length($0) - 10)
+  do {
+    end = match(rest, /\), [a-z0-9-]+ \(/)
+    fault = end ? substr(rest, 1, end - 1) : rest
+    rest = substr(rest, end + 3)
+    sub(/ \(/, ": ", fault)
+    print fault
+  } while (end)
+  next
+}
+
+# Any other program: `TEST: skipped, REASON`
+sub(/: skipped, /, ": ") {
+  sub(/^[- ]+/, "")
+  print
+}
