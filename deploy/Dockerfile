@@ -5,25 +5,31 @@
 # scripts/build-image makes either image from a binary built on this machine, and pulls nothing.
 ARG RUST=1.95
 FROM rust:${RUST}-bookworm AS files
-RUN apt-get update && apt-get install -y --no-install-recommends musl-tools ca-certificates \
- && rustup target add "$(uname -m)-unknown-linux-musl" && rustup component add llvm-tools
+# `release` and `quick` build a slower program in a fraction of the time. `quick` needs no musl: its image includes glibc.
+ARG PROFILE=fastest
+RUN [ "$PROFILE" = quick ] || { apt-get update && apt-get install -y --no-install-recommends musl-tools \
+ && rustup target add "$(uname -m)-unknown-linux-musl" && rustup component add llvm-tools; }
 WORKDIR /source
 COPY . .
 # The commit that `klamm --version` shows: the build context has no git history.
 ARG KLAMM_COMMIT
-# `release` and `quick` build a slower program in a fraction of the time.
-ARG PROFILE=fastest
 # With these caches, a change to the source recompiles only the crates that it affects.
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked --mount=type=cache,target=/source/target,sharing=locked \
     triple=$(uname -m)-unknown-linux-musl \
- && if [ "$PROFILE" = fastest ]; then scripts/lib/build-fastest "$triple"; \
-    else cargo build --profile "$PROFILE" --locked --target "$triple" --package klamm; fi \
+ && binary=target/$triple/$PROFILE/klamm \
+ && case $PROFILE in \
+    fastest) scripts/lib/build-fastest "$triple" ;; \
+    quick) cargo build --profile quick --locked --package klamm && binary=target/quick/klamm ;; \
+    *) cargo build --profile "$PROFILE" --locked --target "$triple" --package klamm ;; \
+    esac \
  && mkdir -p /image/folders/var/lib/klamm /image/folders/tmp \
  && chmod 1777 /image/folders/tmp \
- && strip --output-file /image/klamm "target/$triple/$PROFILE/klamm" \
+ && strip --output-file /image/klamm "$binary" \
+ && deploy/copy-libraries /image/klamm /image/libraries \
  && cp /etc/ssl/certs/ca-certificates.crt /image/ca-certificates.crt
 
 FROM scratch AS minimal
+COPY --from=files /image/libraries/ /
 COPY --from=files /image/klamm /usr/bin/klamm
 COPY --from=files /image/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 # Folders that exist in the source keep mode and owner. A fresh volume gets its owner from /var/lib/klamm.
@@ -47,6 +53,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends busybox netcat-
 FROM scratch AS kafka
 COPY --from=kafka-files /image/kafka/ /
 COPY --from=files /image/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
+COPY --from=files /image/libraries/ /
 COPY --from=files /image/klamm /usr/bin/klamm
 # Apache's and Confluent's images run as user 1000. Bitnami's image and OpenShift use other users in group 0.
 RUN klamm install-kafka-commands /usr/bin && klamm install-kafka-commands /opt/kafka/bin \

@@ -34,7 +34,8 @@ services:
     # The other services use this image too. Concurrent builds of one tag can fail.
     build:
       context: ..
-      dockerfile: deploy/Dockerfile
+      dockerfile: ${DEPLOY_DOCKERFILE:-deploy/Dockerfile}
+      target: minimal
       args:
         PROFILE: ${DEPLOY_PROFILE:-quick}
     command:

@@ -1,9 +1,9 @@
 # Shared code of all demos. It is sourced by scripts/demo-*, each of which defines one fault and calls `demo`.
 #   scripts/demo-NAME [--without-docker] [--report FILE.html] [--seconds N] [--short]
-# Runs three nodes: as containers of deploy/compose.yaml if Docker is available, otherwise as processes of `klamm dev`.
+# Runs three nodes: as containers of deploy/compose.yaml if Docker and Compose work, otherwise as processes of `klamm dev`.
 # Meanwhile `klamm verify` writes and reads. Its verdict is the result of the demo, and it writes the report. The load
 # runs for N seconds (30), and at least until the fault is over; --short halves all waiting times.
-# KLAMM: the binary to use instead of building one. For containers it must be static.
+# KLAMM: the binary to use instead of the unoptimised build of `cargo run -- demo`.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -14,11 +14,12 @@ while [ $# -gt 0 ]; do
   --report) report=${2:?a file} && shift ;;
   --seconds) seconds=${2:?a number} && shift ;;
   --short) seconds=0 share=2 ;;
-  *) sed -n '2,3p' "$0" && sed -n '2,6p' scripts/lib/demo.sh && exit 2 ;;
+  *) sed -n '2,3p' "scripts/${0##*/}" && sed -n '2,6p' scripts/lib/demo.sh && exit 2 ;;
   esac
   shift
 done
-if [ "$with" = docker ] && ! docker version >/dev/null 2>&1; then with=processes; fi
+[[ $seconds =~ ^(0|[1-9][0-9]{0,8})$ ]] || { echo "--seconds needs a whole number, not '$seconds'" >&2 && exit 2; }
+if [ "$with" = docker ] && ! { docker version && scripts/lib/compose version; } >/dev/null 2>&1; then with=processes; fi
 
 scratch=$(mktemp -d)
 marks=$scratch/marks
@@ -50,8 +51,10 @@ start_containers() {
   export DEPLOY_PORT_1=${ports[0]} DEPLOY_PORT_2=${ports[1]} DEPLOY_PORT_3=${ports[2]} DEPLOY_PORT_4=${ports[6]} DEPLOY_PORT_5=${ports[7]}
   export DEPLOY_HTTP_PORT_1=${ports[3]} DEPLOY_HTTP_PORT_2=${ports[4]} DEPLOY_HTTP_PORT_3=${ports[5]}
   export DEPLOY_IMAGE=klamm:demo
-  scripts/build-image "$DEPLOY_IMAGE" "$klamm" >/dev/null
-  compose up --detach >/dev/null 2>&1
+  say "building the image $DEPLOY_IMAGE and starting the containers"
+  # Concurrent builds of one tag can fail.
+  flock deploy/Dockerfile scripts/build-image "$DEPLOY_IMAGE" "$klamm" >/dev/null
+  compose up --detach >"$scratch/log" 2>&1 || { cat "$scratch/log" >&2 && exit 1; }
   bootstrap=localhost:$DEPLOY_PORT_1,localhost:$DEPLOY_PORT_2,localhost:$DEPLOY_PORT_3
   # The large cluster publishes its HTTP ports only in its own network.
   places=(--http "$(address_of 1):7080,$(address_of 2):7080,$(address_of 3):7080")
@@ -81,9 +84,16 @@ in_network_of() {
   nsenter --net="/proc/$(docker inspect --format '{{.State.Pid}}' "$(container "$node")")/ns/net" "$@"
 }
 address_of() { docker inspect --format '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' "$(container "$1")"; }
-needs_networks() {
-  [ "$with" = docker ] || { echo "this demo needs containers to partition the network: is dockerd running?" >&2 && exit 3; }
-  [ "$(id -u)" -eq 0 ] || { echo "this demo must run as root to partition the network" >&2 && exit 3; }
+needs_containers() { # PURPOSE
+  [ "$with" = docker ] || { echo "this demo needs containers to $1: is dockerd running, and Compose installed?" >&2 && exit 3; }
+}
+needs_networks() { # [PROGRAM...]
+  local program
+  [ "$(id -u)" -eq 0 ] || { echo "this demo must run as root to partition the network: sudo $0" >&2 && exit 3; }
+  needs_containers "partition the network"
+  for program in nsenter iptables "$@"; do
+    command -v "$program" >/dev/null || { echo "this demo needs the program $program" >&2 && exit 3; }
+  done
 }
 # Drops all packets between two nodes.
 cut() {
@@ -124,13 +134,7 @@ trap finish EXIT
 
 # Starts the cluster and the load, calls the function `fault`, and prints the verdict.
 demo() { # SENTENCE
-  if [ -z "${KLAMM:-}" ]; then
-    local triple
-    triple=$(scripts/lib/release-target)
-    cargo build --quiet --release --target "$triple" --package klamm
-    KLAMM=${CARGO_TARGET_DIR:-target}/$triple/release/klamm
-  fi
-  klamm=$(realpath "$KLAMM")
+  klamm=$(scripts/lib/demo-binary)
   if declare -F before >/dev/null; then before; fi
   begin=$(date +%s%N)
   say "$1"
@@ -145,7 +149,10 @@ demo() { # SENTENCE
   "$klamm" --bootstrap "$bootstrap" --timeout 60 verify --topic "$topic" --duration 10m --config min.insync.replicas=2 --rejoin-seconds 0 \
     "${places[@]}" --mark-file "$marks" --report "$report" --json "$scratch/report.json" >"$scratch/verify" 2>"$scratch/verify.log" &
   checker=$!
-  until [ -n "$(leader 2>/dev/null)" ]; do sleep 0.2; done
+  until [ -n "$(leader 2>/dev/null)" ]; do
+    kill -0 "$checker" 2>/dev/null || { cat "$scratch/verify.log" >&2 && exit 1; }
+    sleep 0.2
+  done
   say "load: 12 partitions, 4 producers, 2,000 records/s of 1 KiB, a reader per partition and a group of three"
   local began=$SECONDS verdict=0
   rest 5
