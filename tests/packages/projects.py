@@ -23,6 +23,11 @@ class Project:
             (self.tools / tool).symlink_to(shutil.which(tool) or sys.exit(f"{tool} is not installed"))
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith(("PYT", "KLAMM"))}
         self.environment |= {"PATH": f"{self.venv}/bin:{self.tools}", "TMPDIR": str(self.temporary), "NO_COLOR": "1"}
+        # A cache of its own keeps the large package out of the user's cache. npm 12 refuses git URLs by default.
+        npm = {"cache": str(folder / "npm-cache"), "offline": "true", "audit": "false", "fund": "false"}
+        self.environment |= {f"npm_config_{name}": value for name, value in npm.items()}
+        (self.folder / ".npmrc").write_text("allow-git=none\n")
+        (self.folder / "package.json").write_text("{}")
 
     def spawn(self, *command: object) -> subprocess.Popen[str]:
         options = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
@@ -46,11 +51,7 @@ class Project:
         (next(self.venv.glob("lib/*/site-packages")) / "borrowed.pth").write_text(sysconfig.get_path("purelib"))
 
     def npm_install(self, *packages: object, status: int = 0) -> str:
-        if not (self.folder / "package.json").exists():
-            (self.folder / "package.json").write_text("{}")
-        # A cache of its own keeps the large package out of the user's cache.
-        options = ["--save-dev", "--offline", "--no-audit", "--no-fund", f"--cache={self.folder.parent}/npm-cache"]
-        return self.run("npm", "install", *options, *packages, status=status)
+        return self.run("npm", "install", "--save-dev", *packages, status=status)
 
     def copy(self, name: str) -> None:
         shutil.copytree(HERE / name, self.folder, dirs_exist_ok=True)

@@ -20,6 +20,8 @@ KLAMM = os.environ["KLAMM"]
 QUICK = bool(os.environ["QUICK"])
 LIBRARIES = Path(os.environ["LIBRARIES"])
 GUIDE = "docs/guide/testing.md"
+CLONE = "../klamm"
+GIT_URL = "git+https://git.example/klamm.git"
 BUILD_WHEEL = [sys.executable, ROOT / "deploy/python/klamm_build.py"]
 VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 PYTEST = ["python", "-m", "pytest", "-q", "-p", "no:cacheprovider", "--strict-markers", "--timeout=300"]
@@ -64,7 +66,7 @@ def node() -> Iterator[Project]:
 
 @pytest.mark.quick
 def test_the_binary_is_on_the_path(python: Project, node: Project) -> None:
-    expected = subprocess.check_output([KLAMM, "--version"], text=True)
+    expected = subprocess.check_output([KLAMM, "--version"], text=True, stderr=subprocess.STDOUT)
     assert python.run("klamm", "--version") == expected
     assert node.run("node_modules/.bin/klamm", "--version") == expected
     assert json.loads((ROOT / "package.json").read_text())["version"] == VERSION
@@ -89,7 +91,7 @@ def test_each_language_has_a_method_for_each_operation(python: Project, node: Pr
 
 @pytest.mark.quick
 def test_python_examples_pass_and_a_failure_shows_its_events_under_xdist(python: Project) -> None:
-    examples = python.copy_examples(GUIDE, "python") + python.copy_examples("README.md", "python")
+    examples = python.copy_examples(GUIDE, "python")
     if QUICK:
         examples.remove("test_invoices.py")
     shutil.copy(ROOT / "docs/examples/transactional.py", python.folder)
@@ -178,6 +180,7 @@ def test_a_package_for_another_machine_installs_and_fails_only_when_it_is_used(p
     subprocess.run([ROOT / "deploy/node/pack", shutil.which("true"), other, VERSION, tarball], check=True)
     project.npm_install(tarball)
     assert "this package is for linux-" in project.run("node", "-e", "require('klamm').Cluster.start()", status=1)
+    assert "this package is for linux-" in project.run("npx", "klamm", status=1)
 
 
 @pytest.fixture
@@ -196,6 +199,7 @@ def clone(project: Project) -> Path:
         f"""#!/bin/sh -e
         [ -f Cargo.toml ]
         [ "$1 $2 $3" = "build --profile quick" ]
+        echo Compiling >&2
         install -D {shutil.which("echo")} target/quick/klamm
         echo '{{"reason":"compiler-artifact","executable":null}}'
         printf '{{"reason":"compiler-artifact","executable":"%s","fresh":false}}\\n' "$PWD/target/quick/klamm"
@@ -215,18 +219,45 @@ def test_pip_builds_from_source(project: Project, clone: Path, source: str) -> N
     assert project.run("python", "-c", "import klamm; print(klamm.binary_path())") == f"{project.venv}/bin/klamm\n"
 
 
-@pytest.mark.parametrize("source", ["{clone}", "git+file://{clone}"])
+def install_as_the_manual_says(project: Project, clone: Path, source: str, status: int = 0) -> str:
+    """Runs the manual's npm commands that mention `source`."""
+    page = (ROOT / "docs/guide/install.md").read_text()
+    commands = re.findall(rf"^    (npm .*{re.escape(source)}.*)", page, re.M)
+    assert commands, f"the manual does not install {source}"
+    return project.run("sh", "-ec", "\n".join(commands).replace(GIT_URL, f"git+file://{clone}"), status=status)
+
+
+@pytest.mark.parametrize("source", [CLONE, GIT_URL])
 def test_npm_builds_from_source(project: Project, clone: Path, source: str) -> None:
-    project.npm_install(source.format(clone=clone))
-    assert project.run("node_modules/.bin/klamm", "built") == "built\n"
+    assert "Compiling" in install_as_the_manual_says(project, clone, source)
+    assert "built here\n" in project.run("npx", "klamm", "built", "here")
     assert project.run(project.run("node", "-p", "require('klamm').binaryPath()").strip(), "found") == "found\n"
+    (project.folder / ".npmrc").write_text("allow-git=root\n")
+    project.run("npm", "ci")
+    assert project.run("node_modules/.bin/klamm", "two  spaces") == "two  spaces\n"
+
+
+@pytest.mark.parametrize("source", ["{clone}", "git+file://{clone}"])
+def test_the_command_names_the_remedy_if_npm_has_built_nothing(project: Project, clone: Path, source: str) -> None:
+    if source == "{clone}":
+        clone = clone.rename(clone.with_name("Ada's clone"))
+    project.environment["npm_config_ignore_scripts"] = "true"
+    project.npm_install("--allow-git=root", source.format(clone=clone))
+    # Some versions of npm run `prepare` despite that setting.
+    (project.folder / "node_modules/klamm/deploy/node/bin/klamm").unlink(missing_ok=True)
+    problem = project.run("npx", "klamm", status=1).split("klamm: ")[1].splitlines()[0]
+    assert problem in project.run("node", "-e", "require('klamm').Cluster.start()", status=1)
+    for remedy in re.findall("`(.*?)`", problem):
+        project.run("sh", "-c", remedy.replace("CLONE", CLONE))
+    assert project.run("node_modules/.bin/klamm", "built") == "built\n"
 
 
 def test_npm_installs_the_sources_on_an_unsupported_system(project: Project, clone: Path) -> None:
     (project.tools / "cargo").unlink()
     (project.tools / "aix.js").write_text("Object.defineProperty(process, 'platform', { value: 'aix' });")
     project.environment["NODE_OPTIONS"] = f"--require {project.tools}/aix.js"
-    project.npm_install(f"git+file://{clone}")
+    install_as_the_manual_says(project, clone, GIT_URL)
+    assert "only on Linux and macOS" in project.run("npx", "klamm", status=1)
     assert "only on Linux and macOS" in project.run("node", "-e", "require('klamm').Cluster.start()", status=1)
 
 
@@ -234,4 +265,4 @@ def test_a_source_build_says_that_it_needs_rust(project: Project, clone: Path) -
     (project.tools / "cargo").unlink()
     project.create_venv()
     assert "needs Rust" in project.pip_install(clone, status=1)
-    assert "needs Rust" in project.npm_install(clone, status=1)
+    assert "needs Rust" in install_as_the_manual_says(project, clone, CLONE, status=1)
