@@ -102,9 +102,10 @@ pub fn system_calls(work: impl FnOnce()) -> Result<u64, String> {
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
     let output = strace.wait_with_output().unwrap();
     drop(messages);
-    match is_attached {
-        true => Ok(sum(&String::from_utf8_lossy(&output.stdout))),
-        false => Err(said.join("; ")),
+    if is_attached {
+        Ok(sum(&String::from_utf8_lossy(&output.stdout)))
+    } else {
+        Err(said.join("; "))
     }
 }
 

@@ -47,9 +47,10 @@ sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule require
 /// Damages a text, which stays valid Unicode.
 fn damaged(random: &mut StdRng, text: &str, others: &str) -> String {
     let mut bytes = text.as_bytes().to_vec();
-    match random.random_bool(0.7) {
-        true => mutate(random, &mut bytes),
-        false => mix(random, &mut bytes, others.as_bytes()),
+    if random.random_bool(0.7) {
+        mutate(random, &mut bytes);
+    } else {
+        mix(random, &mut bytes, others.as_bytes());
     }
     String::from_utf8_lossy(&bytes).into_owned()
 }

@@ -57,9 +57,10 @@ pub fn print_dry_run(common: &Common, actions: &[String]) -> Result<(), Failure>
     let value = json!({"executed": false, "actions": actions});
     output::print(common.output, &value, |_| {
         let lines: Vec<_> = actions.iter().map(|action| format!("would {action}")).collect();
-        match lines.is_empty() {
-            true => "there is nothing to do".to_owned(),
-            false => lines.join("\n"),
+        if lines.is_empty() {
+            "there is nothing to do".to_owned()
+        } else {
+            lines.join("\n")
         }
     })?;
     note_dry_run();

@@ -39,9 +39,10 @@ fn the_page_lists_every_metric() {
             [] => String::new(),
             labels => format!("{{{}}}", labels.join(",")),
         };
-        let unit = match name.contains(definition.unit) {
-            true => String::new(),
-            false => format!(" ({})", definition.unit),
+        let unit = if name.contains(definition.unit) {
+            String::new()
+        } else {
+            format!(" ({})", definition.unit)
         };
         format!("| `{name}{labels}` | {kind}{unit} | {} |\n", definition.help)
     });

@@ -24,18 +24,20 @@ pub async fn new(file: Option<&Path>) -> Result<Secret, Failure> {
         None if io::stdin().is_terminal() => typed_twice().await?,
         None => line().await?,
     };
-    match password.is_empty() {
-        true => Err(Failure::usage("the password is empty")),
-        false => Ok(Secret::new(password)),
+    if password.is_empty() {
+        Err(Failure::usage("the password is empty"))
+    } else {
+        Ok(Secret::new(password))
     }
 }
 
 async fn typed_twice() -> Result<String, Failure> {
     let _hidden = Hidden::begin()?;
     let first = typed("Password: ").await?;
-    match typed("Confirm password: ").await? == first {
-        true => Ok(first),
-        false => Err(Failure::usage("the passwords do not match")),
+    if typed("Confirm password: ").await? == first {
+        Ok(first)
+    } else {
+        Err(Failure::usage("the passwords do not match"))
     }
 }
 

@@ -15,9 +15,10 @@ pub fn user_name(text: &str) -> &str {
 
 /// Lets the `…principal` flags of a command take bare names, which `kafka-acls` refuses.
 pub fn with_bare_names(flag: clap::Arg) -> clap::Arg {
-    match flag.get_id().as_str().ends_with("principal") {
-        true => flag.value_parser(parse),
-        false => flag,
+    if flag.get_id().as_str().ends_with("principal") {
+        flag.value_parser(parse)
+    } else {
+        flag
     }
 }
 

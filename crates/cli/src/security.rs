@@ -72,9 +72,10 @@ impl FromStr for NodeNames {
             }
         };
         let hosts: Vec<String> = hosts.split(',').map(|host| host.trim().to_owned()).collect();
-        match hosts.iter().any(String::is_empty) {
-            true => Err("expected a comma-separated list of the node's host names and addresses".to_owned()),
-            false => Ok(NodeNames { id, hosts }),
+        if hosts.iter().any(String::is_empty) {
+            Err("expected a comma-separated list of the node's host names and addresses".to_owned())
+        } else {
+            Ok(NodeNames { id, hosts })
         }
     }
 }

@@ -176,12 +176,13 @@ async fn serve(
     served.set_node(&node);
     crate::dev::log_elections(&node, id);
     let (mut front_end, mut mirrors, mut backups) = (None, None, None);
-    let early = match asked {
-        true => Some(End::Asked),
-        false => tokio::select! {
+    let early = if asked {
+        Some(End::Asked)
+    } else {
+        tokio::select! {
             () = metadata_is_known(&node, is_secured) => None,
             end = end_of(&node, &mut stop) => Some(end),
-        },
+        }
     };
     if let (None, Some(bound), Some(backend)) = (&early, bound, node.backend()) {
         mirrors = klamm_mirror::Service::start(&node, served.mirrors.clone());

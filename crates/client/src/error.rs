@@ -248,9 +248,10 @@ pub enum MetadataError {
 }
 
 fn no_broker(waited: &Duration, cause: &Option<Box<RequestError>>) -> String {
-    match cause.as_ref().is_some_and(|cause| cause.security().is_some()) {
-        true => "the cluster can't be used with these security settings".to_owned(),
-        false => format!("no broker answered within {waited:?}"),
+    if cause.as_ref().is_some_and(|cause| cause.security().is_some()) {
+        "the cluster can't be used with these security settings".to_owned()
+    } else {
+        format!("no broker answered within {waited:?}")
     }
 }
 

@@ -105,9 +105,10 @@ struct Record {
 impl Partition {
     /// `None` if the record was confirmed and forgotten.
     fn record(&mut self, offset: i64) -> Option<&mut Record> {
-        match offset < self.floor {
-            true => self.records.get_mut(&offset),
-            false => Some(self.records.entry(offset).or_default()),
+        if offset < self.floor {
+            self.records.get_mut(&offset)
+        } else {
+            Some(self.records.entry(offset).or_default())
         }
     }
 

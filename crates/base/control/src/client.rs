@@ -261,9 +261,10 @@ impl Control {
         let response = response.map_err(|_| Error::Silent)?.map_err(Error::Gone)?;
         let is_success = response.status().is_success();
         let bytes = response.read(RESPONSE_BYTES_MAX, GRACE).await.map_err(Error::Gone)?;
-        match is_success {
-            true => Ok(bytes),
-            false => Err(serde_json::from_slice::<Problem>(&bytes)?.into()),
+        if is_success {
+            Ok(bytes)
+        } else {
+            Err(serde_json::from_slice::<Problem>(&bytes)?.into())
         }
     }
 }

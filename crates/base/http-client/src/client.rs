@@ -79,9 +79,10 @@ impl Client {
         if !is_https(url) {
             return Ok(connection);
         }
-        let config = match hop.may_authenticate {
-            true => self.tls.clone(),
-            false => self.tls.as_deref().map(tls::without_client_certificate),
+        let config = if hop.may_authenticate {
+            self.tls.clone()
+        } else {
+            self.tls.as_deref().map(tls::without_client_certificate)
         };
         connection.encrypt(url, config).await
     }

@@ -219,9 +219,12 @@ mod tests {
     }
 
     fn keep(batch: &Batch, offsets: &[i64]) -> Compacted {
-        let judge = |candidate: Candidate<'_>| match offsets.contains(&candidate.offset.0) {
-            true => Verdict::Keep,
-            false => Verdict::Remove,
+        let judge = |candidate: Candidate<'_>| {
+            if offsets.contains(&candidate.offset.0) {
+                Verdict::Keep
+            } else {
+                Verdict::Remove
+            }
         };
         batch.compacted(Timestamp(5_000), DECOMPRESSED_SIZE_MAX, judge).unwrap()
     }

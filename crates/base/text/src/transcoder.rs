@@ -48,9 +48,10 @@ impl Transcoder {
 
     pub(crate) fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), Problem> {
         self.convert(out)?;
-        match self.pending.is_empty() {
-            true => Ok(()),
-            false => Err(Problem::InvalidUtf16),
+        if self.pending.is_empty() {
+            Ok(())
+        } else {
+            Err(Problem::InvalidUtf16)
         }
     }
 

@@ -62,9 +62,10 @@ impl From<i64> for Value {
 }
 
 fn shortened(text: Cow<'static, str>) -> Cow<'static, str> {
-    match text.len() > TEXT_BYTES_MAX {
-        true => text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned().into(),
-        false => text,
+    if text.len() > TEXT_BYTES_MAX {
+        text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned().into()
+    } else {
+        text
     }
 }
 

@@ -104,9 +104,10 @@ pub fn stream_end(status: &Status) -> StreamEnd {
         "unexpected end of file",
         "not connected",
     ];
-    match !timed_out && ended.iter().any(|words| text.contains(words)) {
-        true => StreamEnd::Connection,
-        false => StreamEnd::Stream,
+    if !timed_out && ended.iter().any(|words| text.contains(words)) {
+        StreamEnd::Connection
+    } else {
+        StreamEnd::Stream
     }
 }
 

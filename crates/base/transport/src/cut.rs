@@ -168,9 +168,10 @@ impl AsyncWrite for Cuttable {
 
     /// Doesn't wait, as the kernel doesn't. The other side learns of the end when the connection is closed.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match is_cut() {
-            true => Poll::Ready(Ok(())),
-            false => Pin::new(&mut self.stream).poll_shutdown(cx),
+        if is_cut() {
+            Poll::Ready(Ok(()))
+        } else {
+            Pin::new(&mut self.stream).poll_shutdown(cx)
         }
     }
 }

@@ -154,12 +154,13 @@ where
 /// A node without TLS answers with something that is not TLS.
 fn explained(error: io::Error) -> io::Error {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
-    match matches!(cause, Some(rustls::Error::InvalidMessage(_))) {
-        true => io::Error::new(
+    if matches!(cause, Some(rustls::Error::InvalidMessage(_))) {
+        io::Error::new(
             io::ErrorKind::InvalidData,
             "it does not accept TLS; see its setting grpc_tls",
-        ),
-        false => error,
+        )
+    } else {
+        error
     }
 }
 

@@ -68,9 +68,10 @@ struct Restoring<'a> {
 
 impl Algorithm for Restoring<'_> {
     fn verify_signature(&self, public_key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
-        let message = match message == self.stand_in.replacement {
-            true => &self.stand_in.signed,
-            false => message,
+        let message = if message == self.stand_in.replacement {
+            &self.stand_in.signed
+        } else {
+            message
         };
         self.algorithm.verify_signature(public_key, message, signature)
     }

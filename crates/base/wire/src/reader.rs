@@ -130,16 +130,18 @@ impl<'a> Reader<'a> {
 
     /// Reads a length that takes four bytes in the fixed encoding.
     fn length(&mut self, flexible: bool) -> Result<Option<usize>> {
-        match flexible {
-            true => self.compact_length(),
-            false => Self::fixed_length(self.i32()?.into()),
+        if flexible {
+            self.compact_length()
+        } else {
+            Self::fixed_length(self.i32()?.into())
         }
     }
 
     pub fn nullable_string(&mut self, flexible: bool) -> Result<Option<&'a str>> {
-        let length = match flexible {
-            true => self.compact_length()?,
-            false => Self::fixed_length(self.i16()?.into())?,
+        let length = if flexible {
+            self.compact_length()?
+        } else {
+            Self::fixed_length(self.i16()?.into())?
         };
         let Some(length) = length else {
             return Ok(None);

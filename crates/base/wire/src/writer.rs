@@ -103,27 +103,26 @@ impl Writer {
     /// Writes the length of an array or byte field: an int32, or the length plus one in the flexible encoding.
     fn length(&mut self, length: usize, flexible: bool) -> Result<()> {
         let fixed = i32::try_from(length).map_err(|_| EncodeError::TooLarge(length))?;
-        match flexible {
-            true => self.uvarint(fixed as u32 + 1),
-            false => self.i32(fixed),
+        if flexible {
+            self.uvarint(fixed as u32 + 1);
+        } else {
+            self.i32(fixed);
         }
         Ok(())
     }
 
     fn null(&mut self, flexible: bool) {
-        match flexible {
-            true => self.uvarint(0),
-            false => self.i32(-1),
-        }
+        if flexible { self.uvarint(0) } else { self.i32(-1) }
     }
 
     pub fn string(&mut self, value: &str, flexible: bool) -> Result<()> {
         if value.len() > STRING_MAX {
             return Err(EncodeError::StringTooLong(value.len()));
         }
-        match flexible {
-            true => self.uvarint(value.len() as u32 + 1),
-            false => self.i16(value.len() as i16),
+        if flexible {
+            self.uvarint(value.len() as u32 + 1);
+        } else {
+            self.i16(value.len() as i16);
         }
         self.buffer.extend_from_slice(value.as_bytes());
         Ok(())

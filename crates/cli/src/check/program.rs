@@ -77,9 +77,10 @@ impl Program {
     /// The exit status, if the program has ended by itself.
     pub async fn exit(&mut self) -> Result<Option<String>, Failure> {
         let has_ended = |(keeper, _): &mut (Child, _)| !matches!(keeper.try_wait(), Ok(None));
-        match self.running.as_mut().is_some_and(has_ended) {
-            true => self.kill().await,
-            false => Ok(None),
+        if self.running.as_mut().is_some_and(has_ended) {
+            self.kill().await
+        } else {
+            Ok(None)
         }
     }
 

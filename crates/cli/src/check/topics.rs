@@ -221,10 +221,11 @@ async fn prepare(client: &Client, topic: &str, partitions: i32) -> Result<(), Fa
         .await
         .with_context(doing)?;
     let ends = consumer.end_offsets().await.with_context(doing)?;
-    match ends.values().all(|end| end.0 == 0) {
-        true => Ok(()),
-        false => Err(Failure::refused(format!(
+    if ends.values().all(|end| end.0 == 0) {
+        Ok(())
+    } else {
+        Err(Failure::refused(format!(
             "topic {topic} has records already, which would spoil the verdict: delete the topic, or choose another"
-        ))),
+        )))
     }
 }

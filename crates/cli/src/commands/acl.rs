@@ -249,9 +249,10 @@ impl Rights {
         }
         meant.sort();
         meant.dedup();
-        match self.producer || self.consumer || !meant.is_empty() {
-            true => meant.into_iter().map(Some).collect(),
-            false => vec![None],
+        if self.producer || self.consumer || !meant.is_empty() {
+            meant.into_iter().map(Some).collect()
+        } else {
+            vec![None]
         }
     }
 

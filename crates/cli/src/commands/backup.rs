@@ -79,11 +79,12 @@ async fn status(common: &Common, admin: &Admin) -> Result<(), Failure> {
         Vec::from_iter([status_text(&status)].into_iter().chain(dependence(&status))).join("\n")
     })?;
     check_intact(&status)?;
-    match status.is_late() {
-        true => Err(Failure::check(
+    if status.is_late() {
+        Err(Failure::check(
             "a restore would lose more than klamm.backup.max.loss.ms allows",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

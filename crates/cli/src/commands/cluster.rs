@@ -117,9 +117,10 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
             keep_vote,
             options,
         } => {
-            let goal = match keep_vote {
-                true => PlanGoal::RemoveBrokerRole(NodeId(broker)),
-                false => PlanGoal::RemoveBroker(NodeId(broker)),
+            let goal = if keep_vote {
+                PlanGoal::RemoveBrokerRole(NodeId(broker))
+            } else {
+                PlanGoal::RemoveBroker(NodeId(broker))
             };
             propose(common, &goal, &options).await?;
         }

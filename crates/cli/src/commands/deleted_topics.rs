@@ -56,9 +56,10 @@ pub async fn delete(common: &Common, admin: &Admin, args: Delete) -> Result<(), 
     if args.preview.is_dry_run() {
         let mut all = Vec::new();
         for name in &names {
-            all.extend(match args.purge {
-                true => purge_actions(admin, name, args.id, &deleted.topics).await?,
-                false => vec![delete_action(admin, name, &deleted).await?],
+            all.extend(if args.purge {
+                purge_actions(admin, name, args.id, &deleted.topics).await?
+            } else {
+                vec![delete_action(admin, name, &deleted).await?]
             });
         }
         return print_dry_run(common, &all);
@@ -80,12 +81,13 @@ pub async fn delete(common: &Common, admin: &Admin, args: Delete) -> Result<(), 
     }
     let mut outcomes = Vec::new();
     for name in &names {
-        let outcome = match args.purge {
-            true => purge(admin, name, args.id, &deleted.topics).await,
-            false => admin
+        let outcome = if args.purge {
+            purge(admin, name, args.id, &deleted.topics).await
+        } else {
+            admin
                 .delete_topic(name)
                 .await
-                .inspect(|()| output::note(format_args!("deleted topic {name}"))),
+                .inspect(|()| output::note(format_args!("deleted topic {name}")))
         };
         outcomes.push(outcome);
     }
@@ -105,12 +107,13 @@ pub async fn delete(common: &Common, admin: &Admin, args: Delete) -> Result<(), 
 
 async fn delete_action(admin: &Admin, name: &str, deleted: &DeletedTopics) -> Result<String, AdminError> {
     let partitions = counted(admin.describe_topic(name).await?.partitions.len(), "partition");
-    Ok(match deleted.retention.is_zero() || is_internal_topic(name) {
-        true => format!("delete topic {name} ({partitions}) for good"),
-        false => format!(
+    Ok(if deleted.retention.is_zero() || is_internal_topic(name) {
+        format!("delete topic {name} ({partitions}) for good")
+    } else {
+        format!(
             "delete topic {name} ({partitions}), which can be restored for up to {}",
             exact_duration(deleted.retention)
-        ),
+        )
     })
 }
 
@@ -189,9 +192,10 @@ pub async fn restore(common: &Common, admin: &Admin, args: &Restore) -> Result<(
     let candidates = find(&deleted.topics, args.name.as_str(), args.id)?;
     let topic = candidates[0];
     let name = args.new_name.as_deref().unwrap_or(&topic.name);
-    let mode = match args.force {
-        true => RestoreMode::EvenIfIncomplete,
-        false => RestoreMode::Complete,
+    let mode = if args.force {
+        RestoreMode::EvenIfIncomplete
+    } else {
+        RestoreMode::Complete
     };
     let mut outcome = admin.restore_topic(topic.id, name, mode).await;
     if let Err(AdminError::Refused {

@@ -148,9 +148,10 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_millis(300);
 
 /// Fails if there is no such topic, instead of waiting for it as the client library does.
 pub async fn ensure_topic(client: &Client, topic: &str) -> Result<(), Failure> {
-    match is_missing(client, topic).await? {
-        true => Err(Failure::new(Failure::REFUSED, anyhow::anyhow!(not_found(topic)))),
-        false => Ok(()),
+    if is_missing(client, topic).await? {
+        Err(Failure::new(Failure::REFUSED, anyhow::anyhow!(not_found(topic))))
+    } else {
+        Ok(())
     }
 }
 

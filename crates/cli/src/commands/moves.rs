@@ -207,9 +207,12 @@ pub async fn list(common: &Common) -> Result<(), Failure> {
             copied,
         ]);
     }
-    output::print(common.output, &values, |values| match values.is_empty() {
-        true => "no partition is moving".to_owned(),
-        false => table.to_string(),
+    output::print(common.output, &values, |values| {
+        if values.is_empty() {
+            "no partition is moving".to_owned()
+        } else {
+            table.to_string()
+        }
     })
 }
 
@@ -298,9 +301,10 @@ async fn cordons_with(
 
 async fn set_cordons(admin: &Admin, broker: NodeId, entries: &[String]) -> Result<(), AdminError> {
     let (name, value) = (CORDONED_LOG_DIRS.to_owned(), entries.join(","));
-    let change = match entries.is_empty() {
-        true => AlterConfig::Delete { name },
-        false => AlterConfig::Set { name, value },
+    let change = if entries.is_empty() {
+        AlterConfig::Delete { name }
+    } else {
+        AlterConfig::Set { name, value }
     };
     admin.alter_configs(&ConfigResource::Broker(broker), &[change]).await
 }

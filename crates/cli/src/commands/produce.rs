@@ -264,9 +264,10 @@ async fn send_lines(
         }
         None => Box::new(tokio::io::stdin()),
     };
-    let mut lines = match input.raw {
-        true => Lines::raw(LINE_BYTES_MAX),
-        false => Lines::text(LINE_BYTES_MAX),
+    let mut lines = if input.raw {
+        Lines::raw(LINE_BYTES_MAX)
+    } else {
+        Lines::text(LINE_BYTES_MAX)
     };
     let mut chunk = vec![0; CHUNK_BYTES];
     while !lines.is_finished() {

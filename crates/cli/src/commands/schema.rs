@@ -178,12 +178,13 @@ async fn delete(common: &Common, args: &DeleteArgs) -> Result<(), Failure> {
     if args.preview.is_dry_run() {
         return print_dry_run(common, &delete_actions(&registry, args).await?);
     }
-    let (versions, verb) = match args.permanent {
-        true => (
+    let (versions, verb) = if args.permanent {
+        (
             registry.delete_permanently(subject, args.version).await,
             "permanently deleted",
-        ),
-        false => (registry.delete(subject, args.version).await, "deleted"),
+        )
+    } else {
+        (registry.delete(subject, args.version).await, "deleted")
     };
     let versions = versions.map_err(refused)?;
     let value = json!({"subject": subject, "versions": versions, "permanent": args.permanent});
@@ -200,17 +201,18 @@ async fn delete_actions(registry: &SchemaRegistry, args: &DeleteArgs) -> Result<
         Err(error) if args.permanent && error.is_not_found() => Vec::new(),
         live => live.map_err(refused)?,
     };
-    let (mut versions, verb) = match args.permanent {
-        true if live.iter().any(is_chosen) => {
-            return Err(Failure::refused(
-                "--permanent erases only versions that were first deleted without it",
-            ));
-        }
-        true => (
+    if args.permanent && live.iter().any(is_chosen) {
+        return Err(Failure::refused(
+            "--permanent erases only versions that were first deleted without it",
+        ));
+    }
+    let (mut versions, verb) = if args.permanent {
+        (
             registry.versions_with_deleted(subject).await.map_err(refused)?,
             "permanently delete",
-        ),
-        false => (live, "delete"),
+        )
+    } else {
+        (live, "delete")
     };
     versions.retain(is_chosen);
     if versions.is_empty() {

@@ -90,8 +90,9 @@ fn table(partitions: &[PartitionTiers]) -> Table {
 
 /// The first and the last offset. `end` is exclusive.
 fn range(start: Offset, end: Offset) -> String {
-    match start < end {
-        true => format!("{start}-{}", end.0 - 1),
-        false => "none".to_owned(),
+    if start < end {
+        format!("{start}-{}", end.0 - 1)
+    } else {
+        "none".to_owned()
     }
 }

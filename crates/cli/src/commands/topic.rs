@@ -110,9 +110,10 @@ pub enum Command {
 }
 
 fn with_default_of_alter(flag: clap::Arg) -> clap::Arg {
-    match flag.get_id() == "dry_run" {
-        true => flag.help("Only show what would be done. This is the default with --replication-factor"),
-        false => flag,
+    if flag.get_id() == "dry_run" {
+        flag.help("Only show what would be done. This is the default with --replication-factor")
+    } else {
+        flag
     }
 }
 

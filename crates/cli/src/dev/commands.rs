@@ -221,9 +221,10 @@ async fn status(control: &Control) -> Shown {
 
 async fn add(control: &Control, wanted: AddNode) -> Shown {
     let node = control.add_node(wanted).await?;
-    let roles = match wanted.controller {
-        true => "a broker and a controller",
-        false => "a broker",
+    let roles = if wanted.controller {
+        "a broker and a controller"
+    } else {
+        "a broker"
     };
     let text = format!("added node {} as {roles} at {}", node.node, node.kafka);
     let value = json!({"node": node.node, "controller": wanted.controller, "kafka": node.kafka, "http": node.http});

@@ -239,9 +239,10 @@ impl Nodes {
         self.running.lock().is_stopping = true;
         let nodes = self.all();
         for (_, process) in &nodes {
-            match self.setup.is_temporary {
-                true => process.kill(),
-                false => process.terminate(),
+            if self.setup.is_temporary {
+                process.kill()
+            } else {
+                process.terminate()
             }
         }
         let deadline = Instant::now() + STOP_TIMEOUT;

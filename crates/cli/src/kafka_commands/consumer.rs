@@ -102,9 +102,10 @@ pub async fn run(args: Args) -> Outcome {
         (None, Some(pattern)) => consumer.subscribe_pattern(pattern).context("subscribing")?,
         (None, None) => consumer.subscribe([topic]).context("subscribing")?,
     }
-    let mut reading = match commits && args.partition.is_none() {
-        true => Reading::in_group(consumer).committing_start_positions(),
-        false => Reading::alone(consumer),
+    let mut reading = if commits && args.partition.is_none() {
+        Reading::in_group(consumer).committing_start_positions()
+    } else {
+        Reading::alone(consumer)
     };
     // A negative value means no limit.
     let limit = |flag: Option<i64>| u64::try_from(flag?).ok();

@@ -51,9 +51,10 @@ impl FormatArgs {
     }
 
     pub fn announce_shutdown(&self) -> anyhow::Result<()> {
-        match self.enable_systest_events {
-            true => output::print_out("shutdown_complete"),
-            false => Ok(()),
+        if self.enable_systest_events {
+            output::print_out("shutdown_complete")
+        } else {
+            Ok(())
         }
     }
 }

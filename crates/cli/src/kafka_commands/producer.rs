@@ -158,13 +158,13 @@ fn producer_config(properties: &mut Properties) -> anyhow::Result<ProducerConfig
     let default = ProducerConfig::default();
     let acks = properties.parse_with("acks", produce::acks)?.unwrap_or(Acks::All);
     let retries = properties.parse::<u32>("retries")? != Some(0) && acks != Acks::NoneUnsafe;
-    let guarantee = match properties
-        .boolean("enable.idempotence")?
-        .unwrap_or(retries && acks == Acks::All)
-    {
-        true => Guarantee::Idempotent,
-        false if retries => Guarantee::AtLeastOnce,
-        false => Guarantee::AtMostOnce,
+    let is_idempotent = properties.boolean("enable.idempotence")?;
+    let guarantee = if is_idempotent.unwrap_or(retries && acks == Acks::All) {
+        Guarantee::Idempotent
+    } else if retries {
+        Guarantee::AtLeastOnce
+    } else {
+        Guarantee::AtMostOnce
     };
     let request_size_max = properties
         .parse("max.request.size")?

@@ -91,9 +91,10 @@ pub fn run(command: Command) -> Outcome {
 
 fn node_config(file: &Path) -> anyhow::Result<NodeConfig> {
     let mut sources = Sources::from_environment();
-    match file.extension().is_some_and(|ending| ending == "toml") {
-        true => sources.file = Some(file.to_owned()),
-        false => sources.kafka_file = Some(file.to_owned()),
+    if file.extension().is_some_and(|ending| ending == "toml") {
+        sources.file = Some(file.to_owned());
+    } else {
+        sources.kafka_file = Some(file.to_owned());
     }
     Ok(sources.load()?.config)
 }

@@ -26,9 +26,10 @@ fn act(folder: &Path, action: &str, node: &str) -> Done {
 
 /// Only Linux names the process that holds a port.
 fn in_use(address: &str, process: impl std::fmt::Display) -> String {
-    match klamm_os::IS_PORTABLE {
-        true => format!("port {} is in use", port(address)),
-        false => format!("port {} is in use by process {process} (", port(address)),
+    if klamm_os::IS_PORTABLE {
+        format!("port {} is in use", port(address))
+    } else {
+        format!("port {} is in use by process {process} (", port(address))
     }
 }
 

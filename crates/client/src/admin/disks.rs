@@ -154,9 +154,10 @@ impl Disk {
                     tiered_bytes: known(partition.tiered_bytes),
                     offset_lag: known(partition.offset_lag).unwrap_or(0),
                 };
-                match partition.is_future_key {
-                    true => disk.future_replicas.push(replica),
-                    false => disk.replicas.push(replica),
+                if partition.is_future_key {
+                    disk.future_replicas.push(replica)
+                } else {
+                    disk.replicas.push(replica)
                 }
             }
         }

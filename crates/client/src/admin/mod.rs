@@ -296,9 +296,10 @@ fn outcome_note(api: ApiKey, cause: &RequestError) -> &'static str {
         "OffsetForLeaderEpoch",
     ];
     let is_read = READS.iter().any(|word| api.name().contains(word));
-    match cause.may_have_had_effect() && !is_read {
-        true => ", whose outcome is unknown",
-        false => "",
+    if cause.may_have_had_effect() && !is_read {
+        ", whose outcome is unknown"
+    } else {
+        ""
     }
 }
 

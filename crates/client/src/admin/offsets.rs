@@ -170,9 +170,10 @@ impl Admin {
         for topic in &response.topics {
             for found in &topic.partitions {
                 let code = code_from_wire(found.error_code);
-                let offset = match code.is_error() {
-                    true => Some(Err(code)),
-                    false => listed_offset(found).map(Ok),
+                let offset = if code.is_error() {
+                    Some(Err(code))
+                } else {
+                    listed_offset(found).map(Ok)
                 };
                 let partition = TopicPartition::new(topic.name, found.partition_index);
                 listed.extend(offset.map(|offset| (partition, offset)));

@@ -123,9 +123,10 @@ impl Consumer {
                 self.shared.ready.register(context.waker());
             }
         }
-        match self.shared.has_ended.load(Ordering::Acquire) {
-            true => Poll::Ready(Err(ConsumeError::Topic(Arc::new(MetadataError::Closed)))),
-            false => Poll::Pending,
+        if self.shared.has_ended.load(Ordering::Acquire) {
+            Poll::Ready(Err(ConsumeError::Topic(Arc::new(MetadataError::Closed))))
+        } else {
+            Poll::Pending
         }
     }
 }

@@ -116,9 +116,12 @@ fn read_fetch(reply: &Reply, order: &FetchOrder) -> Result<Fetched, RequestError
     let response = reply.read::<FetchRequest<'_>>()?;
     let (mut parts, mut hints) = (Vec::new(), Vec::new());
     for topic in response.responses {
-        let asked = |part: &&FetchPart| match reply.version >= TOPIC_IDS_FROM {
-            true => part.topic_id.0 == topic.topic_id,
-            false => &*part.partition.topic == topic.topic,
+        let asked = |part: &&FetchPart| {
+            if reply.version >= TOPIC_IDS_FROM {
+                part.topic_id.0 == topic.topic_id
+            } else {
+                &*part.partition.topic == topic.topic
+            }
         };
         let Some(name) = order.parts.iter().find(asked).map(|part| &part.partition.topic) else {
             continue;

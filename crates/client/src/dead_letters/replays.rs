@@ -137,9 +137,10 @@ impl Ranges {
         let mut metadata = String::new();
         for (first, last) in self.0.range(next..) {
             let comma = if metadata.is_empty() { "" } else { "," };
-            let range = match first == last {
-                true => format!("{comma}{first}"),
-                false => format!("{comma}{first}-{last}"),
+            let range = if first == last {
+                format!("{comma}{first}")
+            } else {
+                format!("{comma}{first}-{last}")
             };
             if metadata.len() + range.len() > TEXT_BYTES_MAX {
                 return (committed(next, metadata), false);

@@ -31,9 +31,10 @@ impl Interest {
     /// Like [`Interest::add`], and lets the next request create the topic if it is missing.
     pub fn add_or_create(&mut self, topic: &Arc<str>) -> bool {
         let is_new = self.topics.insert(Arc::clone(topic));
-        match is_new {
-            true => self.keeper.add_user(topic, true),
-            false => self.keeper.allow_creation(topic),
+        if is_new {
+            self.keeper.add_user(topic, true);
+        } else {
+            self.keeper.allow_creation(topic);
         }
         is_new
     }

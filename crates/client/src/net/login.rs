@@ -83,9 +83,10 @@ pub(super) enum LoginError {
 
 impl From<NoToken> for LoginError {
     fn from(error: NoToken) -> LoginError {
-        match error.may_pass {
-            true => LoginError::NoToken(error),
-            false => SecurityError::Token(error.cause).into(),
+        if error.may_pass {
+            LoginError::NoToken(error)
+        } else {
+            SecurityError::Token(error.cause).into()
         }
     }
 }

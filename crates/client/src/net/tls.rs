@@ -43,9 +43,10 @@ pub(super) fn mismatch(error: io::Error) -> Option<SecurityError> {
         return begins_alert(*length).then_some(SecurityError::TlsExpected);
     }
     let is_other_protocol = matches!(inner.downcast_ref()?, rustls::Error::InvalidMessage(_));
-    Some(match is_other_protocol {
-        true => SecurityError::NoTls,
-        false => SecurityError::Tls(UnsupportedCertificate::explain(error)),
+    Some(if is_other_protocol {
+        SecurityError::NoTls
+    } else {
+        SecurityError::Tls(UnsupportedCertificate::explain(error))
     })
 }
 

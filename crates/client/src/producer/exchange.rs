@@ -147,9 +147,12 @@ fn read(reply: &Reply, request: &Request) -> Result<Exchanged, RequestError> {
     let response = reply.read::<ProduceRequest<'_>>()?;
     let (mut answers, mut hints) = (Vec::new(), Vec::new());
     for topic in &response.responses {
-        let named = |part: &&Part| match reply.version < TOPIC_IDS_FROM {
-            true => *part.topic == *topic.name,
-            false => part.topic_id.0 == topic.topic_id,
+        let named = |part: &&Part| {
+            if reply.version < TOPIC_IDS_FROM {
+                *part.topic == *topic.name
+            } else {
+                part.topic_id.0 == topic.topic_id
+            }
         };
         let Some(part) = request.parts.iter().find(named) else {
             continue;

@@ -160,9 +160,10 @@ impl Ticket {
             return;
         }
         unresolved.parts.push((share.records, outcome));
-        match unresolved.parts.iter().map(|(records, _)| records.len()).sum::<usize>() == total {
-            true => drop(unresolved.sender.send(Outcome::Split(unresolved.parts.into()))),
-            false => *slot = Some(unresolved),
+        if unresolved.parts.iter().map(|(records, _)| records.len()).sum::<usize>() == total {
+            drop(unresolved.sender.send(Outcome::Split(unresolved.parts.into())));
+        } else {
+            *slot = Some(unresolved);
         }
     }
 

@@ -213,8 +213,9 @@ fn isolation(builder: ConsumerBuilder, value: Value<'_>) -> Outcome<ConsumerBuil
 
 /// A program that waits for the end of a partition would never finish.
 fn partition_eof(builder: ConsumerBuilder, value: Value<'_>) -> Outcome<ConsumerBuilder> {
-    match value.flag()? {
-        true => Err(value.unsupported("use Consumer::end_offsets and Consumer::has_reached")),
-        false => Ok(builder),
+    if value.flag()? {
+        Err(value.unsupported("use Consumer::end_offsets and Consumer::has_reached"))
+    } else {
+        Ok(builder)
     }
 }

@@ -325,10 +325,12 @@ impl SchemaRegistry {
     pub async fn incompatibilities(&self, subject: &str, schema: &NewSchema) -> Result<Vec<String>, RegistryError> {
         let path = format!("/compatibility/subjects/{}/versions?verbose=true", encoded(subject));
         let answer: Compatible = self.ask(&Method::POST, &path, &schema.to_json()).await?;
-        Ok(match answer.is_compatible {
-            true => Vec::new(),
-            false if answer.messages.is_empty() => vec!["the registry gave no reason".to_owned()],
-            false => answer.messages,
+        Ok(if answer.is_compatible {
+            Vec::new()
+        } else if answer.messages.is_empty() {
+            vec!["the registry gave no reason".to_owned()]
+        } else {
+            answer.messages
         })
     }
 

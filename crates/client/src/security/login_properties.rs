@@ -37,15 +37,14 @@ pub(super) fn login(
         let (user, password) = user_and_password(settings, options)?;
         return Ok(Login::of_user(mechanism, user.to_owned(), Secret::new(password)));
     }
-    let method = match has_handler(&|class| class == IAM_TOKEN_HANDLER) {
-        true => Method::IamToken(iam(any_options)?),
-        false => {
-            has_handler(&|class| {
-                class.starts_with("org.apache.kafka.") && class.ends_with(".OAuthBearerLoginCallbackHandler")
-            });
-            settings.has("sasl.oauthbearer.method", |method| method.eq_ignore_ascii_case("oidc"));
-            Method::Token(tokens(settings, any_options)?)
-        }
+    let method = if has_handler(&|class| class == IAM_TOKEN_HANDLER) {
+        Method::IamToken(iam(any_options)?)
+    } else {
+        has_handler(&|class| {
+            class.starts_with("org.apache.kafka.") && class.ends_with(".OAuthBearerLoginCallbackHandler")
+        });
+        settings.has("sasl.oauthbearer.method", |method| method.eq_ignore_ascii_case("oidc"));
+        Method::Token(tokens(settings, any_options)?)
     };
     Ok(Login {
         extensions: extensions(settings, any_options)?,
@@ -118,9 +117,10 @@ fn extensions(settings: &Settings, options: &Settings) -> Result<Vec<(String, St
         let (name, value) = entry.split_once('=').ok_or(PropertiesError::Extension)?;
         extensions.push((name.trim().to_owned(), value.trim().to_owned()));
     }
-    match extensions.iter().all(|(name, value)| is_extension(name, value)) {
-        true => Ok(extensions),
-        false => Err(PropertiesError::Extension),
+    if extensions.iter().all(|(name, value)| is_extension(name, value)) {
+        Ok(extensions)
+    } else {
+        Err(PropertiesError::Extension)
     }
 }
 

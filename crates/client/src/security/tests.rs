@@ -40,13 +40,15 @@ async fn told(broker: &Fake, security: Security) -> String {
 
 fn security(broker: &Fake, protocol: SecurityProtocol) -> Security {
     let plain = Security::default();
-    let security = match protocol.has_tls() {
-        true => plain.truststore(broker.file("ca.pem")),
-        false => plain,
+    let security = if protocol.has_tls() {
+        plain.truststore(broker.file("ca.pem"))
+    } else {
+        plain
     };
-    match protocol.has_login() {
-        true => security.login(SCRAM, USER, Secret::new(PASSWORD)),
-        false => security,
+    if protocol.has_login() {
+        security.login(SCRAM, USER, Secret::new(PASSWORD))
+    } else {
+        security
     }
 }
 

@@ -150,9 +150,10 @@ async fn read(path: &Path, refused: Option<&Secret>, until: Instant) -> Result<S
 }
 
 fn checked(token: Secret) -> Result<Secret, NoToken> {
-    match is_token(token.reveal()) {
-        true => Ok(token),
-        false => Err(NoToken::of("the token is empty or contains invalid characters")),
+    if is_token(token.reveal()) {
+        Ok(token)
+    } else {
+        Err(NoToken::of("the token is empty or contains invalid characters"))
     }
 }
 
@@ -233,12 +234,11 @@ impl Endpoint {
         }
         let is_good = held.as_ref().is_some_and(|held| now < held.ends_at);
         // Otherwise logins would fail for a provider that hangs, although there is a good token.
-        let asked = match is_good {
-            true => {
-                let late = |_| Err(NoToken::of("the identity provider timed out"));
-                timeout(REPLACING_MAX, self.ask()).await.unwrap_or_else(late)
-            }
-            false => self.ask().await,
+        let asked = if is_good {
+            let late = |_| Err(NoToken::of("the identity provider timed out"));
+            timeout(REPLACING_MAX, self.ask()).await.unwrap_or_else(late)
+        } else {
+            self.ask().await
         };
         match asked {
             Ok(granted) => {

@@ -63,9 +63,10 @@ pub fn kind_of(batch: &Batch) -> Result<Option<BatchKind>, BatchError> {
         epoch: header.producer_epoch,
     };
     if !header.attributes.is_control() {
-        return Ok(Some(match header.attributes.is_transactional() {
-            true => BatchKind::Transactional(producer),
-            false => BatchKind::Plain,
+        return Ok(Some(if header.attributes.is_transactional() {
+            BatchKind::Transactional(producer)
+        } else {
+            BatchKind::Plain
         }));
     }
     let record = batch.records(DECOMPRESSED_SIZE_MAX)?.next().transpose()?;

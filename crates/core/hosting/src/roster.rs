@@ -364,9 +364,10 @@ impl Roster {
         let Some(configured) = self.topics.get(&topic.id) else {
             return;
         };
-        match state.is_moving() {
-            true => self.moving.insert(id),
-            false => self.moving.remove(&id),
+        if state.is_moving() {
+            self.moving.insert(id)
+        } else {
+            self.moving.remove(&id)
         };
         let rules = ThrottleRules {
             node: self.node,

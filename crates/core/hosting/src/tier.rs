@@ -100,12 +100,13 @@ pub fn policy(image: &Image, partition: TopicPartition) -> Option<Policy> {
             lag_bytes: u64::try_from(tier.copy_lag_bytes).ok(),
         }),
         copies_inherited: !is_mirror,
-        retention: match is_mirror || image.holds_cleanup(&topic.name) {
-            true => Retention::default(),
-            false => Retention {
+        retention: if is_mirror || image.holds_cleanup(&topic.name) {
+            Retention::default()
+        } else {
+            Retention {
                 ms: limit(config.retention_ms),
                 bytes: u64::try_from(config.retention_bytes).ok(),
-            },
+            }
         },
         producer_expiration: Duration::from_millis(config.producer_id_expiration_ms.unsigned_abs()),
         backups: backup_hold(image),

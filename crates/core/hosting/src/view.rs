@@ -102,9 +102,10 @@ pub(crate) fn demand_for(request: LogRequest) -> LogDemand {
 pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> PartitionView {
     let brokers = state.replicas.iter().filter_map(|&node| {
         let broker = image.broker(node)?;
-        let state = match image.may_replica_lead(state, node) {
-            true => BrokerState::Active,
-            false => BrokerState::Fenced,
+        let state = if image.may_replica_lead(state, node) {
+            BrokerState::Active
+        } else {
+            BrokerState::Fenced
         };
         let epoch = broker.epoch;
         Some((node, BrokerView { epoch, state }))

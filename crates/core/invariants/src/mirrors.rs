@@ -103,13 +103,14 @@ impl SameOffsets {
         let Err(difference) = self.current.compare(&self.copied, next, self.skipped) else {
             return Ok(());
         };
-        match self
+        if self
             .former
             .iter_mut()
             .any(|history| history.compare(&self.copied, next, self.skipped).is_ok())
         {
-            true => Ok(()),
-            false => broken(Invariant::SameOffsets, difference),
+            Ok(())
+        } else {
+            broken(Invariant::SameOffsets, difference)
         }
     }
 

@@ -73,9 +73,10 @@ pub(crate) fn translate(context: &Context<'_>, out: &mut Translation) -> Result<
     let (mut sessions, mut tokens) = (Vec::new(), Vec::new());
     for login in &logins {
         sessions.push((login.listener, login.session(context, out)?));
-        match login.has("OAUTHBEARER") {
-            true => tokens.push((login.listener, login.tokens(context, out))),
-            false => per_listener::report_unused(context, login.listener, &TOKEN_SETTINGS, out),
+        if login.has("OAUTHBEARER") {
+            tokens.push((login.listener, login.tokens(context, out)))
+        } else {
+            per_listener::report_unused(context, login.listener, &TOKEN_SETTINGS, out)
         }
     }
     per_listener::set_shared(&sessions, out);
@@ -96,9 +97,10 @@ impl<'a> Login<'a> {
             origin: native(context, listener, MECHANISMS).or(given).unwrap_or(default),
             mechanisms: Vec::new(),
             turned_off: Vec::new(),
-            jaas: match context.is_native("initial_users") {
-                true => Jaas::default(),
-                false => Jaas::read(context, listener)?,
+            jaas: if context.is_native("initial_users") {
+                Jaas::default()
+            } else {
+                Jaas::read(context, listener)?
             },
         };
         let listed: Vec<_> = login.origin.items().map(str::to_ascii_uppercase).collect();
@@ -206,9 +208,10 @@ impl<'a> Login<'a> {
 
     /// The users of the listener's JAAS configuration.
     fn users(&self) -> Users {
-        match self.turned_off.iter().any(|(mechanism, _)| mechanism == "PLAIN") {
-            true => Users::new(),
-            false => self.jaas.users(),
+        if self.turned_off.iter().any(|(mechanism, _)| mechanism == "PLAIN") {
+            Users::new()
+        } else {
+            self.jaas.users()
         }
     }
 }
@@ -319,11 +322,12 @@ fn set_own_users(context: &Context<'_>, logins: &[&Login<'_>], of_image: &Users,
     }
     let listeners = listeners.join(",");
     // An internal listener's passwords may be weak because few can reach it, so they must not open an exposed port.
-    match context.is_native("http_bind") {
-        true => out.warnings.push(format!(
+    if context.is_native("http_bind") {
+        out.warnings.push(format!(
             "the JAAS users of {listeners} cannot log in on the HTTP port unless http_login_listeners names their listener"
-        )),
-        false => out.set("http_login_listeners", listeners, "the HTTP port is local"),
+        ))
+    } else {
+        out.set("http_login_listeners", listeners, "the HTTP port is local")
     }
 }
 

@@ -74,9 +74,10 @@ pub(crate) fn translate(context: &Context<'_>, out: &mut Translation) -> Result<
     per_listener::set_shared(&servers, out);
     per_listener::set_each(&of_sasl_ssl, out);
     // A SASL_SSL listener that asks for certificates would inherit a shared truststore.
-    match of_sasl_ssl.is_empty() {
-        true => per_listener::set_shared(&of_ssl, out),
-        false => per_listener::set_each(&of_ssl, out),
+    if of_sasl_ssl.is_empty() {
+        per_listener::set_shared(&of_ssl, out);
+    } else {
+        per_listener::set_each(&of_ssl, out);
     }
     Ok(())
 }

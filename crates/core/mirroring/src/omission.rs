@@ -105,12 +105,13 @@ pub fn left_behind(topic: &MirroredTopic) -> Option<Omission> {
     if topic.excluded {
         return Some(Kind::Topic.omit(&**name, "the mirror excludes the topic; its copy stays read-only"));
     }
-    let (cause, remedy) = match topic.source_deleted {
-        true => ("was deleted at the source", format!("klamm topic delete {name}")),
-        false => (
+    let (cause, remedy) = if topic.source_deleted {
+        ("was deleted at the source", format!("klamm topic delete {name}"))
+    } else {
+        (
             topic.failure().map(|_| "has failed")?,
             format!("klamm mirror recopy {link} {name}"),
-        ),
+        )
     };
     let reason = format!(
         "the topic {cause} and stays read-only; run `{remedy}`, or keep its records with `klamm mirror failover {link} \

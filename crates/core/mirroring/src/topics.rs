@@ -76,9 +76,10 @@ fn is_selected(image: &Image, link: &Link, topic: &Listed) -> Result<bool, Omiss
         (Some(other), _) => {
             let reason = format!("the topic belongs to the mirror '{}'", other.link);
             let other = image.mirror_link(&other.link);
-            match other.is_some_and(|other| other.source_cluster_id == link.source_cluster_id) {
-                true => omit(&reason),
-                false => missing(&reason),
+            if other.is_some_and(|other| other.source_cluster_id == link.source_cluster_id) {
+                omit(&reason)
+            } else {
+                missing(&reason)
             }
         }
         (None, Some(_)) if name == SCHEMAS_TOPIC => {
@@ -93,9 +94,12 @@ fn is_selected(image: &Image, link: &Link, topic: &Listed) -> Result<bool, Omiss
 fn check_patterns(image: &Image, link: &Link, source: &[Listed]) -> Vec<Omission> {
     let own = image.topics_of_mirror(&link.name).map(|topic| &*topic.name);
     let names: Vec<&str> = source.iter().map(|topic| topic.name.as_str()).chain(own).collect();
-    let advice = |text: &str| match text.contains([',', ' ']) {
-        true => "; a pattern is a regular expression, so separate names with |",
-        false => "",
+    let advice = |text: &str| {
+        if text.contains([',', ' ']) {
+            "; a pattern is a regular expression, so separate names with |"
+        } else {
+            ""
+        }
     };
     let (pattern, exclusion) = (link.pattern.as_str(), link.exclusion.as_str());
     let mut warnings = Vec::new();

@@ -101,9 +101,10 @@ impl Turns {
         self.rest_until = now + took.mul_f64(REST_FACTOR * share).min(REST_MAX);
         // A small turn says little about the time that a full one takes.
         if turn.bytes >= self.turn_bytes / 2 {
-            let next = match took > TURN_TIME {
-                true => self.turn_bytes / 2,
-                false => self.turn_bytes + self.turn_bytes / 8,
+            let next = if took > TURN_TIME {
+                self.turn_bytes / 2
+            } else {
+                self.turn_bytes + self.turn_bytes / 8
             };
             self.turn_bytes = next.clamp(TURN_BYTES_MIN, TURN_BYTES_MAX);
         }

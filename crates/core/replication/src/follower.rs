@@ -386,9 +386,10 @@ impl Follower {
     /// The first offset that is wanted from the leader. An empty log that begins with the batch that holds the leader's
     /// log start asks for that log start, because the leader serves nothing below it.
     fn next_offset(&self, ctx: &Context<'_>) -> Offset {
-        match ctx.log.is_empty() {
-            true => ctx.log.accepted.max(self.begins_for.into()),
-            false => ctx.log.accepted,
+        if ctx.log.is_empty() {
+            ctx.log.accepted.max(self.begins_for.into())
+        } else {
+            ctx.log.accepted
         }
     }
 

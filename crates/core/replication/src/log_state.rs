@@ -140,9 +140,10 @@ impl LogState {
             uncovered_bytes: 0,
             flushing_to: Offset(0),
             flush_at: None,
-            mark: match opened.unflushed_mark {
-                true => UnflushedMark::Untold,
-                false => UnflushedMark::Absent,
+            mark: if opened.unflushed_mark {
+                UnflushedMark::Untold
+            } else {
+                UnflushedMark::Absent
             },
             cutting: Cutting::No,
             has_diverged: false,
@@ -338,9 +339,10 @@ impl LogState {
         self.cutting = Cutting::No;
         self.has_diverged = false;
         let producer_ids_max = self.producers.ids_max();
-        let log_start = match self.is_tiered() {
-            true => self.log_start.min(LogStartOffset(start.0)),
-            false => LogStartOffset(start.0),
+        let log_start = if self.is_tiered() {
+            self.log_start.min(LogStartOffset(start.0))
+        } else {
+            LogStartOffset(start.0)
         };
         match cut {
             Cut::To(_) => self.epochs.truncate(log_end),

@@ -207,9 +207,10 @@ impl SourceBatches {
             if batch.size() > BATCH_BYTES_MAX {
                 return Err(ErrorCode::MessageTooLarge);
             }
-            let epoch = match is_planted(Bug::KeepSourceEpochs) {
-                true => batch.leader_epoch().max(epoch),
-                false => epoch,
+            let epoch = if is_planted(Bug::KeepSourceEpochs) {
+                batch.leader_epoch().max(epoch)
+            } else {
+                epoch
             };
             fill(&mut local, next..header.base_offset, epoch, header.latest_timestamp());
             local.push(batch.assigned(header.base_offset, epoch));

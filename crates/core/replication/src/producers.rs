@@ -229,9 +229,10 @@ impl ProducerTable {
         if header.producer_epoch < entry.epoch || late {
             return Err(ErrorCode::InvalidProducerEpoch);
         }
-        match marker.coordinator_epoch < entry.coordinator_epoch {
-            true => Err(ErrorCode::TransactionCoordinatorFenced),
-            false => Ok(()),
+        if marker.coordinator_epoch < entry.coordinator_epoch {
+            Err(ErrorCode::TransactionCoordinatorFenced)
+        } else {
+            Ok(())
         }
     }
 

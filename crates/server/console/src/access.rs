@@ -157,15 +157,16 @@ async fn delete_rule(Extension(client): Extension<Client>, Posted(rule): Posted<
         operation: Some(rule.operation),
         permission: Some(rule.permission),
     };
-    match client
+    if client
         .admin()
         .delete_access_rules(&[exactly])
         .await
         .map_err(needs("Alter"))?
         .is_empty()
     {
-        true => Err(Refusal::not_found("There is no such ACL")),
-        false => Ok(Json(json!({}))),
+        Err(Refusal::not_found("There is no such ACL"))
+    } else {
+        Ok(Json(json!({})))
     }
 }
 

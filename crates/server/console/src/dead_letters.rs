@@ -104,9 +104,10 @@ async fn replay(Extension(client): Extension<Client>, Posted(wanted): Posted<Rep
             }
         }
     }
-    let noted = match replayed.is_empty() {
-        true => Ok(true),
-        false => replays.store().await.map_err(needs("Read")),
+    let noted = if replayed.is_empty() {
+        Ok(true)
+    } else {
+        replays.store().await.map_err(needs("Read"))
     };
     match (failed.first(), noted) {
         (Some((_, first)), _) => Err(incomplete(replayed.len(), &failed, first)),

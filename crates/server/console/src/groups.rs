@@ -82,9 +82,10 @@ async fn list(Extension(client): Extension<Client>) -> Result<Json<Value>, Refus
     let groups = all(&client).await?;
     let busy = groups.iter().filter(|group| group.state != GroupState::Empty);
     let busy: Vec<&str> = busy.map(|group| group.group_id.as_str()).collect();
-    let members = match busy.len() <= COUNTED_MAX {
-        true => count_members(&client.admin(), &busy).await,
-        false => BTreeMap::new(),
+    let members = if busy.len() <= COUNTED_MAX {
+        count_members(&client.admin(), &busy).await
+    } else {
+        BTreeMap::new()
     };
     let row = |group: &GroupListing| {
         let members = match group.state {
@@ -118,9 +119,10 @@ async fn describe_or_lags(
     Path(group): Path<String>,
     asked: Asked,
 ) -> Result<Json<Value>, Refusal> {
-    match group == "lags" && asked.has("id") {
-        true => lags(&client, &asked).await,
-        false => describe(&client, &group).await,
+    if group == "lags" && asked.has("id") {
+        lags(&client, &asked).await
+    } else {
+        describe(&client, &group).await
     }
 }
 
@@ -208,9 +210,10 @@ async fn of_topic(Extension(client): Extension<Client>, Path(topic): Path<String
     let groups = all(&client).await?;
     let (mut asked, mut shared) = (Vec::new(), Vec::new());
     for group in groups.iter().take(ASKED_MAX) {
-        match group.group_type.is_share() {
-            true => shared.push(group.group_id.as_str()),
-            false => asked.push(group.group_id.as_str()),
+        if group.group_type.is_share() {
+            shared.push(group.group_id.as_str())
+        } else {
+            asked.push(group.group_id.as_str())
         }
     }
     let admin = client.admin();

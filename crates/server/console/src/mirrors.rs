@@ -54,10 +54,13 @@ async fn control(
         Control::Pause => admin.pause_mirror(&name).await,
         Control::Resume => admin.resume_mirror(&name).await,
         Control::Rate { rate } => admin.set_mirror_rate(&name, rate).await,
-        Control::Promote { accepts_omissions } => match accepts_omissions {
-            true => admin.promote_mirror_accepting_omissions(&name, None).await,
-            false => admin.promote_mirror(&name, None).await,
-        },
+        Control::Promote { accepts_omissions } => {
+            if accepts_omissions {
+                admin.promote_mirror_accepting_omissions(&name, None).await
+            } else {
+                admin.promote_mirror(&name, None).await
+            }
+        }
     };
     Ok(Json(to_json(&mirror.map_err(needs("Alter"))?)))
 }

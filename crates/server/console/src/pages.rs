@@ -49,9 +49,10 @@ pub fn routes() -> Router<Shared> {
 /// The answer to `GET` of [`SCRIPT_PATH`]. During an upgrade the document may have come from a node of another version:
 /// then the browser must not keep the script under that address.
 pub async fn script(RawQuery(version): RawQuery, asked: HeaderMap) -> Response {
-    let keeping = match version.as_deref() == Some(SCRIPT_VERSION.trim()) {
-        true => "private, max-age=31536000, immutable",
-        false => "no-store",
+    let keeping = if version.as_deref() == Some(SCRIPT_VERSION.trim()) {
+        "private, max-age=31536000, immutable"
+    } else {
+        "no-store"
     };
     let headers = [
         (CONTENT_TYPE, "text/javascript; charset=utf-8"),

@@ -82,12 +82,13 @@ impl Refusal {
 pub fn needs<E: Into<Refusal>>(operation: &'static str) -> impl FnOnce(E) -> Refusal {
     move |error| {
         let refusal = error.into();
-        match refusal.error.ends_with("AUTHORIZATION_FAILED") {
-            true => Refusal {
+        if refusal.error.ends_with("AUTHORIZATION_FAILED") {
+            Refusal {
                 message: format!("{} This requires the {operation} permission.", refusal.message),
                 ..refusal
-            },
-            false => refusal,
+            }
+        } else {
+            refusal
         }
     }
 }

@@ -88,9 +88,10 @@ impl Out {
     /// Adds to what is sent next.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Stop> {
         self.buffer.extend_from_slice(bytes);
-        match self.buffer.len() >= CHUNK_BYTES {
-            true => self.flush().await,
-            false => Ok(()),
+        if self.buffer.len() >= CHUNK_BYTES {
+            self.flush().await
+        } else {
+            Ok(())
         }
     }
 

@@ -169,9 +169,10 @@ async fn describe_or_sizes(
     Path(topic): Path<String>,
     asked: Asked,
 ) -> Result<Json<Value>, Refusal> {
-    match topic == "sizes" && asked.has("name") {
-        true => sizes(&client, &asked).await,
-        false => describe(&client, &topic).await,
+    if topic == "sizes" && asked.has("name") {
+        sizes(&client, &asked).await
+    } else {
+        describe(&client, &topic).await
     }
 }
 

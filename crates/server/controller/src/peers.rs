@@ -299,9 +299,10 @@ impl RaftNetworkV2<Types> for Peer {
         let message = convert::transfer_to_wire(&req, self.envelope.clone());
         let mut client = self.client()?;
         let reply = within(self.silence_max(&option), client.transfer_leader(message)).await?;
-        match reply.accepted {
-            true => Ok(Ok(())),
-            false => Err(malformed("the member cannot become leader now")),
+        if reply.accepted {
+            Ok(Ok(()))
+        } else {
+            Err(malformed("the member cannot become leader now"))
         }
     }
 }
@@ -324,9 +325,10 @@ impl Promise {
                 last: self.last.max(other.last),
             };
         }
-        match self.vote.leader_id > other.vote.leader_id {
-            true => self,
-            false => other,
+        if self.vote.leader_id > other.vote.leader_id {
+            self
+        } else {
+            other
         }
     }
 

@@ -16,9 +16,10 @@ pub enum Workload {
 impl Workload {
     pub fn of(image: &Image) -> Workload {
         let partitions: usize = image.topics().values().map(|topic| topic.partitions.len()).sum();
-        match partitions >= HEAVY_PARTITIONS_MIN {
-            true => Workload::Heavy,
-            false => Workload::Light,
+        if partitions >= HEAVY_PARTITIONS_MIN {
+            Workload::Heavy
+        } else {
+            Workload::Light
         }
     }
 

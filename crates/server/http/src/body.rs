@@ -44,9 +44,10 @@ pub(crate) async fn read(
         return Err(Refusal::TooLarge { bytes_max: BYTES_MAX });
     }
     let is_small = announced.upper().is_some_and(|bytes| bytes <= SMALL_BYTES_MAX);
-    let permit = match is_small {
-        true => None,
-        false => Some(limit.take(address).ok_or(Refusal::TooMany)?),
+    let permit = if is_small {
+        None
+    } else {
+        Some(limit.take(address).ok_or(Refusal::TooMany)?)
     };
     match timeout(READ_MAX, to_bytes(body, BYTES_MAX)).await {
         // One whose length was not announced may turn out to be small.
@@ -74,9 +75,12 @@ pub(crate) fn until_revoked(body: Body, is_revoked: impl Fn() -> bool + Send + '
     if body.size_hint().exact().is_some() {
         return body;
     }
-    Body::from_stream(body.into_data_stream().map(move |chunk| match is_revoked() {
-        true => Err(axum::Error::new(Refusal::WrongLogin)),
-        false => chunk,
+    Body::from_stream(body.into_data_stream().map(move |chunk| {
+        if is_revoked() {
+            Err(axum::Error::new(Refusal::WrongLogin))
+        } else {
+            chunk
+        }
     }))
 }
 

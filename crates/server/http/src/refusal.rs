@@ -145,9 +145,10 @@ pub(crate) enum Form {
 impl Form {
     /// For a path of the node or of the console.
     pub fn of(path: &str) -> Form {
-        match path.starts_with("/why/") || path.starts_with("/api/") {
-            true => Form::Json,
-            false => Form::Text,
+        if path.starts_with("/why/") || path.starts_with("/api/") {
+            Form::Json
+        } else {
+            Form::Text
         }
     }
 }

@@ -74,9 +74,10 @@ pub(crate) fn router(served: &Served, thread: &Handle, clients: &Arc<Clients>, r
         let routes = routes.layer(DefaultBodyLimit::disable());
         routes.layer(from_fn_with_state(shared(area), answer))
     };
-    let of_registry = match served.security.has_registry {
-        true => with(klamm_registry::routes(registry.clone()), Area::Registry),
-        false => Router::new(),
+    let of_registry = if served.security.has_registry {
+        with(klamm_registry::routes(registry.clone()), Area::Registry)
+    } else {
+        Router::new()
     };
     let changes = match served.security.console {
         HttpConsole::Off => return of_registry,

@@ -127,9 +127,10 @@ impl Security {
 /// Clients may show a certificate instead of a password, where the listeners for Kafka's clients take them, too.
 fn client_auth(config: &NodeConfig, files: &ServerFiles) -> ClientAuth {
     let are_accepted = files.client_auth != ClientAuth::None && files.truststore.is_some();
-    match config.http_login && are_accepted {
-        true => ClientAuth::Requested,
-        false => ClientAuth::None,
+    if config.http_login && are_accepted {
+        ClientAuth::Requested
+    } else {
+        ClientAuth::None
     }
 }
 
@@ -261,9 +262,10 @@ impl Served {
         let Some(origin) = header(request, ORIGIN) else {
             return Ok(());
         };
-        match is_of_other_site(origin, header(request, HOST)) {
-            true => Err(Refusal::OtherSite(origin.to_owned())),
-            false => self.check_name(request).await,
+        if is_of_other_site(origin, header(request, HOST)) {
+            Err(Refusal::OtherSite(origin.to_owned()))
+        } else {
+            self.check_name(request).await
         }
     }
 
@@ -294,9 +296,10 @@ impl Served {
             return Ok(person(Principal::user(user)));
         }
         // The user may be newer than what this node knows.
-        match is_up_to_date(node).await {
-            true => Err(Refusal::WrongLogin),
-            false => Err(Refusal::UsersNotKnown),
+        if is_up_to_date(node).await {
+            Err(Refusal::WrongLogin)
+        } else {
+            Err(Refusal::UsersNotKnown)
         }
     }
 

@@ -283,9 +283,10 @@ impl Limited<'_> {
         let logged = refusals.lock().count(&self.principal, operation, resource);
         let is_refused = self.is_enforced();
         if let Some(refusal) = logged {
-            let text = match is_refused {
-                true => "denied by the ACLs",
-                false => "the ACLs would deny this request",
+            let text = if is_refused {
+                "denied by the ACLs"
+            } else {
+                "the ACLs would deny this request"
             };
             tracing::info!(
                 principal = refusal.principal,

@@ -85,9 +85,10 @@ pub(crate) struct Actor {
 impl Actor {
     pub fn of(client: &Client) -> Actor {
         Actor {
-            principal: match client.session.is_node() {
-                true => "node".to_owned(),
-                false => client.principal().to_string(),
+            principal: if client.session.is_node() {
+                "node".to_owned()
+            } else {
+                client.principal().to_string()
             },
             host: client.peer.ip().to_canonical(),
         }

@@ -126,13 +126,14 @@ impl Session {
                 ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate
             )
         };
-        match self.has_login {
-            false => Ok(()),
-            true if !self.is_open() && !logs_in() => Err(NotAdmitted::NotLoggedIn(request)),
-            true if self.login.lock().expires.is_some_and(|expires| now >= expires) && !logs_in() => {
-                Err(NotAdmitted::Expired)
-            }
-            true => Ok(()),
+        if !self.has_login {
+            Ok(())
+        } else if !self.is_open() && !logs_in() {
+            Err(NotAdmitted::NotLoggedIn(request))
+        } else if self.login.lock().expires.is_some_and(|expires| now >= expires) && !logs_in() {
+            Err(NotAdmitted::Expired)
+        } else {
+            Ok(())
         }
     }
 
@@ -158,9 +159,10 @@ impl Session {
     pub fn may_begin(&self) -> Result<(), WrongState> {
         let login = self.login.lock();
         let may_begin = matches!(login.step, Step::None) && (!self.is_open() || login.expires.is_some());
-        match self.has_login && may_begin {
-            true => Ok(()),
-            false => Err(WrongState),
+        if self.has_login && may_begin {
+            Ok(())
+        } else {
+            Err(WrongState)
         }
     }
 

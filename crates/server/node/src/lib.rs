@@ -314,9 +314,12 @@ async fn close(broker: &Broker) -> Result<(), StopError> {
     directories.drop_failed(broker.partitions.directories());
     let ids = directories.online().map(|directory| directory.id);
     let clean: Vec<_> = ids.filter(|&id| broker.partitions.is_closed_cleanly(id)).collect();
-    let marked = directories.update(move |one| match clean.contains(&one.id) {
-        true => one.mark_clean(),
-        false => Ok(()),
+    let marked = directories.update(move |one| {
+        if clean.contains(&one.id) {
+            one.mark_clean()
+        } else {
+            Ok(())
+        }
     });
     marked.await?;
     logs

@@ -175,10 +175,13 @@ impl Progress {
                 self.silent_since.remove(&peer);
                 CallBack::Failed
             }
-            None => match now - *self.silent_since.entry(peer).or_insert(now) < SILENCE_MAX {
-                true => CallBack::Awaited,
-                false => CallBack::PeerDown,
-            },
+            None => {
+                if now - *self.silent_since.entry(peer).or_insert(now) < SILENCE_MAX {
+                    CallBack::Awaited
+                } else {
+                    CallBack::PeerDown
+                }
+            }
         }
     }
 }

@@ -175,15 +175,17 @@ impl Starting {
         failure: watch::Receiver<Option<String>>,
     ) -> Result<Node, StartError> {
         let directory_id = directories.first.id;
-        let opened = match self.config.has_role(Role::Broker) {
-            true => Some(self.open_partitions(&mut directories).await?),
-            false => None,
+        let opened = if self.config.has_role(Role::Broker) {
+            Some(self.open_partitions(&mut directories).await?)
+        } else {
+            None
         };
         // Before the controller's store is opened: on a full disk, the store may need the space of the reserve.
         let space = opened.is_none().then(|| self.watch_disk()).transpose()?;
-        let controller = match self.config.has_role(Role::Controller) {
-            true => Some(Controller::start(self.controller_config()).await?),
-            false => None,
+        let controller = if self.config.has_role(Role::Controller) {
+            Some(Controller::start(self.controller_config()).await?)
+        } else {
+            None
         };
         let (stop_grpc, stopping) = watch::channel(false);
         let (coordinators, front_end) = (Started::default(), FrontEnd::default());

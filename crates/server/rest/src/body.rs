@@ -20,9 +20,12 @@ const SHORT_RECORD_BYTES: usize = 10;
 
 pub async fn read(call: &Call, body: Body) -> Result<(Vec<u8>, Reservation), Error> {
     let (limits, mut memory) = (call.proxy.limits, call.reservation());
-    let needed = |bytes: usize| match bytes <= limits.request_bytes {
-        true => Ok(cost(bytes, (bytes / SHORT_RECORD_BYTES).min(limits.items))),
-        false => Err(Error::too_large("the request", limits.request_bytes, "bytes")),
+    let needed = |bytes: usize| {
+        if bytes <= limits.request_bytes {
+            Ok(cost(bytes, (bytes / SHORT_RECORD_BYTES).min(limits.items)))
+        } else {
+            Err(Error::too_large("the request", limits.request_bytes, "bytes"))
+        }
     };
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     memory.grow_to(needed(announced)?).await?;
@@ -70,9 +73,10 @@ pub struct List<T>(Vec<T>);
 
 impl<T> List<T> {
     pub fn at_most(self, limit: usize, unit: &str) -> Result<Vec<T>, Error> {
-        match self.0.len() <= limit {
-            true => Ok(self.0),
-            false => Err(Error::too_large("the request", limit, unit)),
+        if self.0.len() <= limit {
+            Ok(self.0)
+        } else {
+            Err(Error::too_large("the request", limit, unit))
         }
     }
 }

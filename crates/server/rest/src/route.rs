@@ -94,12 +94,13 @@ impl Call {
 }
 
 fn require(method: &Method, expected: &Method) -> Result<(), Error> {
-    match method == expected || (method, expected) == (&Method::HEAD, &Method::GET) {
-        true => Ok(()),
-        false => Err(Error::new(
+    if method == expected || (method, expected) == (&Method::HEAD, &Method::GET) {
+        Ok(())
+    } else {
+        Err(Error::new(
             WRONG_METHOD,
             format!("this route does not support {method}"),
-        )),
+        ))
     }
 }
 

@@ -122,9 +122,10 @@ impl Bucket {
 
     /// Reads exactly this range of an object. An empty range needs no request.
     pub fn get_range(&self, key: &str, range: Range<u64>) -> Pending<Bytes> {
-        match range.is_empty() {
-            true => Box::pin(async { Ok(Bytes::new()) }),
-            false => only_piece(self.get_pieces(key, vec![range])),
+        if range.is_empty() {
+            Box::pin(async { Ok(Bytes::new()) })
+        } else {
+            only_piece(self.get_pieces(key, vec![range]))
         }
     }
 

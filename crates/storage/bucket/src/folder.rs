@@ -97,9 +97,10 @@ impl Store for Folder {
         let open = move |files: &Files| {
             let file = File::open(files.root.join(key)).map_err(cause_for_object)?;
             let metadata = file.metadata().map_err(cause)?;
-            match metadata.is_file() {
-                true => Ok((file, extent.within(metadata.len())?)),
-                false => Err(Cause::NotFound),
+            if metadata.is_file() {
+                Ok((file, extent.within(metadata.len())?))
+            } else {
+                Err(Cause::NotFound)
             }
         };
         let (mut file, pieces) = self.run(&self.readers, 0, open).await?;

@@ -66,9 +66,10 @@ impl Url {
     /// # Errors
     /// `folder` is not a valid key, or the result is too long.
     pub fn join(&self, folder: &str) -> Result<Url, BadUrl> {
-        match is_key(folder.trim_end_matches('/')) {
-            true => format!("{self}/{folder}").parse(),
-            false => Err(BadUrl::Prefix),
+        if is_key(folder.trim_end_matches('/')) {
+            format!("{self}/{folder}").parse()
+        } else {
+            Err(BadUrl::Prefix)
         }
     }
 

@@ -311,13 +311,12 @@ impl CompactionJob {
                 return Err(ReadError::Changed);
             }
             let is_old = view.end <= self.compacted_to;
-            let filled = match is_old {
-                true => note_producers(view, &mut keys, &mut pace),
-                false => {
-                    done.outcome.bytes_read += view.size;
-                    let aborted = Aborted::new(&self.aborted.between(view.base..view.end)?);
-                    note_keys((view, &aborted), self.compacted_to, &mut keys, &mut pace)
-                }
+            let filled = if is_old {
+                note_producers(view, &mut keys, &mut pace)
+            } else {
+                done.outcome.bytes_read += view.size;
+                let aborted = Aborted::new(&self.aborted.between(view.base..view.end)?);
+                note_keys((view, &aborted), self.compacted_to, &mut keys, &mut pace)
             };
             let filled = filled.map_err(|fault| self.explain(fault, view))?;
             end = end.max(filled);

@@ -120,9 +120,10 @@ impl Log {
 
     fn check_held(&self, offset: Offset) -> Result<(), ReadError> {
         let (start, end) = (self.log_start, self.log_end_offset());
-        match (start..end).contains(&offset) {
-            true => Ok(()),
-            false => Err(ReadError::OutOfRange { offset, start, end }),
+        if (start..end).contains(&offset) {
+            Ok(())
+        } else {
+            Err(ReadError::OutOfRange { offset, start, end })
         }
     }
 
@@ -161,9 +162,10 @@ impl Excerpt {
     /// # Errors
     /// The log was truncated or compacted since the excerpt began, so the results may mix two states of it.
     pub fn check_unchanged(&self) -> Result<(), ReadError> {
-        match self.shared.layout() == self.layout {
-            true => Ok(()),
-            false => Err(ReadError::Changed),
+        if self.shared.layout() == self.layout {
+            Ok(())
+        } else {
+            Err(ReadError::Changed)
         }
     }
 }

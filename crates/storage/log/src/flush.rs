@@ -295,11 +295,12 @@ impl Log {
             files: segment.files.clone(),
             evict: pages_to_evict(segment.size, self.unflushed_bytes)
                 .filter(|_| self.writing.caching == Caching::Uncached),
-            kind: match index < open {
-                true => PartKind::Sealed {
+            kind: if index < open {
+                PartKind::Sealed {
                     indexes_durable: segment.indexes_durable.clone(),
-                },
-                false => PartKind::Open,
+                }
+            } else {
+                PartKind::Open
             },
         };
         let behind = first < open && self.epochs.version() > self.shared.epochs_saved();

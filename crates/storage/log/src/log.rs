@@ -180,9 +180,10 @@ impl Log {
 
     /// How much the next flush of the segments has to write, whether a journal has it or not.
     pub fn unsynced_bytes(&self) -> u64 {
-        match self.log_end_offset() <= self.flushed {
-            true => 0,
-            false => self.unflushed_bytes,
+        if self.log_end_offset() <= self.flushed {
+            0
+        } else {
+            self.unflushed_bytes
         }
     }
 
@@ -303,12 +304,11 @@ impl Log {
 
     /// Handles an error before a write. If batches of the same call have already been written, the log has failed.
     fn give_up(&self, cause: DiskError, in_part: bool) -> AppendError {
-        match in_part {
-            true => {
-                self.shared.fail(Failure::Write);
-                AppendError::Write(cause)
-            }
-            false => AppendError::Prepare(cause),
+        if in_part {
+            self.shared.fail(Failure::Write);
+            AppendError::Write(cause)
+        } else {
+            AppendError::Prepare(cause)
         }
     }
 

@@ -160,9 +160,10 @@ impl Opening {
     fn read_segments(&mut self, bases: &[Offset], hint: RecoveryHint) -> Result<(), DiskError> {
         // A segment may have been closed during the flush of its last batch. Its indexes are synced only by a later
         // flush that goes beyond its end, so a recovery point exactly at its end does not prove that they are durable.
-        let trusted = match hint.clean_stop {
-            true => bases.len(),
-            false => bases.partition_point(|base| *base < self.point).saturating_sub(1),
+        let trusted = if hint.clean_stop {
+            bases.len()
+        } else {
+            bases.partition_point(|base| *base < self.point).saturating_sub(1)
         };
         let mut last_epoch = None;
         for (number, &base) in bases.iter().enumerate() {

@@ -61,9 +61,10 @@ impl RemoveJob {
         for segment in &self.segments {
             for path in &segment.paths {
                 // A reader must not see its file shrink, because it would report damage.
-                let removed = match segment.files.are_used() {
-                    true => remove_if_present(disk, path),
-                    false => remove_if_present_in_pieces(disk, path, piece, rest),
+                let removed = if segment.files.are_used() {
+                    remove_if_present(disk, path)
+                } else {
+                    remove_if_present_in_pieces(disk, path, piece, rest)
                 };
                 removed.map_err(DiskError::at("removing", path))?;
             }
@@ -172,9 +173,10 @@ impl Log {
         };
         let is_old = |segment: &Segment| {
             self.config.retention_ms.is_some_and(|max| {
-                let newest = match is_planted(Bug::ExpireByFirstBatch) {
-                    true => segment.first_timestamp,
-                    false => segment.newest_time(&*self.disk),
+                let newest = if is_planted(Bug::ExpireByFirstBatch) {
+                    segment.first_timestamp
+                } else {
+                    segment.newest_time(&*self.disk)
                 };
                 !newest.is_none() && now.0.saturating_sub(newest.0) > max
             })
@@ -190,9 +192,10 @@ impl Log {
         let mut count = 0;
         for segment in self.segments.iter().take(count_max) {
             let committed = segment.end <= Offset(high_watermark.0) && !segment.is_empty();
-            let end = match is_planted(Bug::DeleteOneSegmentMore) {
-                true => Offset(segment.base.0 + 1),
-                false => segment.end,
+            let end = if is_planted(Bug::DeleteOneSegmentMore) {
+                Offset(segment.base.0 + 1)
+            } else {
+                segment.end
             };
             let below_start = (count < open || self.config.deletes_open_segment) && end <= self.log_start;
             let is_surplus = surplus >= segment.size || is_planted(Bug::KeepTooFewBytes);

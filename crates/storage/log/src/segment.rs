@@ -77,9 +77,10 @@ impl Segment {
     /// The time from which the age of the segment's records is counted: their largest timestamp or, as in Kafka, the last
     /// change of the file if no record has a timestamp. `NONE` if the disk cannot tell.
     pub fn newest_time(&self, disk: &dyn Disk) -> Timestamp {
-        match self.max_timestamp.is_none() {
-            true => disk.modified(&self.files.path(Part::Log)).unwrap_or(Timestamp::NONE),
-            false => self.max_timestamp,
+        if self.max_timestamp.is_none() {
+            disk.modified(&self.files.path(Part::Log)).unwrap_or(Timestamp::NONE)
+        } else {
+            self.max_timestamp
         }
     }
 
@@ -191,9 +192,12 @@ impl Segment {
     /// Removes what a failed write has left after the last batch.
     pub fn trim(&self) -> Result<(), DiskError> {
         let file = self.files.open(Part::Log)?;
-        let trimmed = file.size().and_then(|size| match size > self.size {
-            true => file.set_size(self.size),
-            false => Ok(()),
+        let trimmed = file.size().and_then(|size| {
+            if size > self.size {
+                file.set_size(self.size)
+            } else {
+                Ok(())
+            }
         });
         trimmed.map_err(disk_error("truncating", &self.files, Part::Log))
     }

@@ -89,9 +89,10 @@ impl Suffix {
                 disk.open(&target, OpenMode::Write).and_then(|file| file.sync_data())
             } else {
                 let space = disk.space(directory).map_err(DiskError::at("measuring", directory))?;
-                match space.available.saturating_sub(free_bytes_min) < piece.size() {
-                    true => Err(io::ErrorKind::StorageFull.into()),
-                    false => piece.copy(disk, &target),
+                if space.available.saturating_sub(free_bytes_min) < piece.size() {
+                    Err(io::ErrorKind::StorageFull.into())
+                } else {
+                    piece.copy(disk, &target)
                 }
             };
             saved.map_err(DiskError::at("saving", &target))?;

@@ -135,9 +135,10 @@ impl BatchBytes {
             _ if !left_out => ForClient::Records(self),
             _ => {
                 let size = kept.iter().map(Bytes::len).sum();
-                let chunks = match size / kept.len() < JOIN_BELOW {
-                    true => vec![join(kept.iter(), size)],
-                    false => kept,
+                let chunks = if size / kept.len() < JOIN_BELOW {
+                    vec![join(kept.iter(), size)]
+                } else {
+                    kept
                 };
                 ForClient::Records(BatchBytes {
                     chunks,
@@ -245,9 +246,10 @@ impl Tail {
                 self.clear();
                 continue;
             }
-            let bytes = match batch.size() <= COPY_MAX {
-                true => self.copy(batch.bytes()),
-                false => batch.bytes().clone(),
+            let bytes = if batch.size() <= COPY_MAX {
+                self.copy(batch.bytes())
+            } else {
+                batch.bytes().clone()
             };
             self.held += bytes.len();
             self.entries.push_back(Entry {

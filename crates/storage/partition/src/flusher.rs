@@ -276,9 +276,10 @@ fn state_of(logs: &dyn Logs, partition: TopicPartition) -> LogState {
         Some(log) if log.flushed_offset() >= log.log_end_offset() => LogState::Synced,
         Some(log) => LogState::Unsynced {
             bytes: log.unsynced_bytes(),
-            backlog: match log.durable_offset() >= log.log_end_offset() {
-                true => Backlog::Empty,
-                false => log.bytes_for_journal().map_or(Backlog::NeedsSync, Backlog::InMemory),
+            backlog: if log.durable_offset() >= log.log_end_offset() {
+                Backlog::Empty
+            } else {
+                log.bytes_for_journal().map_or(Backlog::NeedsSync, Backlog::InMemory)
             },
         },
     }

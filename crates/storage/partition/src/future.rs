@@ -112,9 +112,10 @@ impl FutureReplica {
         };
         let (log, state) = open(&self.data.path, &self.partition, opening).map_err(HostError::from)?;
         let (expected, found) = (marks.recovery_point, log.log_end_offset());
-        match found == expected && state.damaged_from.is_none() {
-            true => Ok(log),
-            false => Err(FutureError::Differs { expected, found }),
+        if found == expected && state.damaged_from.is_none() {
+            Ok(log)
+        } else {
+            Err(FutureError::Differs { expected, found })
         }
     }
 

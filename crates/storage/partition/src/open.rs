@@ -60,9 +60,10 @@ pub fn open(data: &Path, partition: &NamedPartition, opening: Opening<'_>) -> Re
     }
     let marks = opening.marks.unwrap_or_default();
     // Unflushed records may be gone, and the log start with them. What is left was deleted then.
-    let log_start = match is_planted(Bug::LoseLogStart) {
-        true => Offset(0),
-        false => marks.log_start.min(log.log_end_offset()),
+    let log_start = if is_planted(Bug::LoseLogStart) {
+        Offset(0)
+    } else {
+        marks.log_start.min(log.log_end_offset())
     };
     log.advance_log_start(log_start)?;
     let snapshot = recovery.producer_snapshot;
@@ -79,9 +80,10 @@ pub fn open(data: &Path, partition: &NamedPartition, opening: Opening<'_>) -> Re
     let met = rebuild_aborted(&mut log, name, opening.now)?;
     // The journals may have batches that were cut off in favour of others, which were not flushed and are gone. So nothing
     // that came back from them, now or in a start that was interrupted, counts as committed until the leader says so.
-    let committed = match opening.journals.iter().any(|journal| journal.has(partition.id)) {
-        true => marks.high_watermark.min(marks.recovery_point),
-        false => marks.high_watermark,
+    let committed = if opening.journals.iter().any(|journal| journal.has(partition.id)) {
+        marks.high_watermark.min(marks.recovery_point)
+    } else {
+        marks.high_watermark
     };
     let damage = recovery.damage.map(|damage| damage.offset);
     let damaged = damage.into_iter().chain(unread).chain(met).min();

@@ -40,9 +40,10 @@ pub fn delete_expired(
     if log.failure() == Some(Failure::Flush) {
         return None;
     }
-    let committed = match is_planted(Bug::ExpireUncommitted) {
-        true => replica.log_end().into(),
-        false => replica.high_watermark(),
+    let committed = if is_planted(Bug::ExpireUncommitted) {
+        replica.log_end().into()
+    } else {
+        replica.high_watermark()
     };
     let kept_from = kept_from.filter(|_| pressure == Pressure::None);
     let committed = kept_from.map_or(committed, |offset| committed.min(offset.into()));
@@ -55,9 +56,10 @@ pub fn delete_expired(
     let retired = match replica.tier() {
         None => log.delete_oldest_segments(now, committed, SEGMENTS_MAX, &producers),
         Some(_) => {
-            let end = match is_planted(Bug::DeleteBeforeUpload) {
-                true => committed.into(),
-                false => replica.uploaded_end().unwrap_or_default(),
+            let end = if is_planted(Bug::DeleteBeforeUpload) {
+                committed.into()
+            } else {
+                replica.uploaded_end().unwrap_or_default()
             };
             let epochs = replica.epochs();
             log.delete_uploaded_segments(

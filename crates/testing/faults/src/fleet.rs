@@ -246,15 +246,16 @@ impl Fleet {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let answer = timeout(ASK_TIMEOUT, async {
-                match is_klamm {
-                    true => klamm_http_client::get(&process.http.to_string(), "/readyz")
-                        .await
-                        .map(drop),
-                    // Whether a broker serves its partitions is checked later, in the metadata.
-                    false => TcpStream::connect(process.kafka)
+                if is_klamm {
+                    klamm_http_client::get(&process.http.to_string(), "/readyz")
                         .await
                         .map(drop)
-                        .map_err(anyhow::Error::from),
+                } else {
+                    // Whether a broker serves its partitions is checked later, in the metadata.
+                    TcpStream::connect(process.kafka)
+                        .await
+                        .map(drop)
+                        .map_err(anyhow::Error::from)
                 }
             });
             if matches!(answer.await, Ok(Ok(()))) {

@@ -83,9 +83,10 @@ pub async fn run_member(args: MemberArgs) -> anyhow::Result<()> {
 }
 
 fn join(client: &Client, args: &MemberArgs) -> anyhow::Result<Consumer> {
-    let group_protocol = match args.consumer {
-        true => GroupProtocol::Consumer,
-        false => GroupProtocol::Classic,
+    let group_protocol = if args.consumer {
+        GroupProtocol::Consumer
+    } else {
+        GroupProtocol::Classic
     };
     let group = GroupConfig {
         group_protocol,

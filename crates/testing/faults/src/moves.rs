@@ -116,9 +116,10 @@ impl Moves {
         for (number, replicas) in &self.expected {
             for node in 1..=FOURTH_BROKER {
                 let path = scene.cluster.data(node)?.join(format!("{}-{number}", scene.topic));
-                match replicas.contains(&NodeId(node)) {
-                    true => ensure!(path.exists(), "{} is missing", path.display()),
-                    false => ensure!(!path.exists(), "{} was not deleted", path.display()),
+                if replicas.contains(&NodeId(node)) {
+                    ensure!(path.exists(), "{} is missing", path.display())
+                } else {
+                    ensure!(!path.exists(), "{} was not deleted", path.display())
                 }
             }
         }

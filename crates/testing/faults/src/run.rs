@@ -112,9 +112,10 @@ async fn inject_and_check(fault: &Fault, testbed: &mut Testbed, round: usize) ->
 
 /// Waits for the acknowledgements that each partition needs before the fault.
 async fn warm_up(fault: &Fault, testbed: &Testbed, run: &Run) -> anyhow::Result<()> {
-    let needed = match fault.configs.iter().any(|(name, _)| *name == "segment.bytes") {
-        true => testbed.steady.max(STEADY_WITH_SEGMENTS),
-        false => testbed.steady,
+    let needed = if fault.configs.iter().any(|(name, _)| *name == "segment.bytes") {
+        testbed.steady.max(STEADY_WITH_SEGMENTS)
+    } else {
+        testbed.steady
     };
     // Each piece has its own timeout, because a low rate needs minutes to fill several segments.
     for done in (0..needed).step_by(WARM_UP_PIECE as usize) {

@@ -350,9 +350,10 @@ impl Runs {
         if self.args.signal_with.is_some() || fault.need == Need::SmallDisks {
             return Ok(());
         }
-        let behind = match fault.steps.contains(&Step::FallBehind) {
-            true => self.args.behind.unwrap_or(BEHIND_BYTES >> 20),
-            false => 0,
+        let behind = if fault.steps.contains(&Step::FallBehind) {
+            self.args.behind.unwrap_or(BEHIND_BYTES >> 20)
+        } else {
+            0
         };
         ensure_room(folder, needed_mib(behind))
     }

@@ -144,9 +144,10 @@ impl Testbed {
                 member.placement.prefix.extend(prefix);
             }
         }
-        let security = match setup.tls {
-            true => Security::tls().truststore(tls::secure(program, folder, &mut members).await?),
-            false => Security::default(),
+        let security = if setup.tls {
+            Security::tls().truststore(tls::secure(program, folder, &mut members).await?)
+        } else {
+            Security::default()
         };
         for member in &mut members {
             member

@@ -43,26 +43,29 @@ impl Workloads {
         }
         let delayed_ends = fault.delayed_ends().map(DelayedEnds::new);
         Ok(Workloads {
-            client: match fault.with_client {
-                true => Some(ClientProcess::start(bootstrap, &format!("{topic}-client")).await?),
-                false => None,
+            client: if fault.with_client {
+                Some(ClientProcess::start(bootstrap, &format!("{topic}-client")).await?)
+            } else {
+                None
             },
             members: match fault.members {
                 Some(protocol) => Some(Members::start(bootstrap, topic, protocol, admin).await?),
                 None => None,
             },
-            transactions: match fault.with_transactions {
-                true => Some(Transactions::start(run.load(), delayed_ends.clone()).await?),
-                false => None,
+            transactions: if fault.with_transactions {
+                Some(Transactions::start(run.load(), delayed_ends.clone()).await?)
+            } else {
+                None
             },
             delayed_ends,
             queue: match fault.queue_consumers {
                 0 => None,
                 consumers => Some(Queue::start(run.load(), consumers).await?),
             },
-            compacted: match fault.with_compaction {
-                true => Some(Compacted::start(run.client(), topic).await?),
-                false => None,
+            compacted: if fault.with_compaction {
+                Some(Compacted::start(run.client(), topic).await?)
+            } else {
+                None
             },
             rack_reader: None,
             before_jumps: None,

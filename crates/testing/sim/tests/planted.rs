@@ -214,9 +214,10 @@ fn table(all: &[Caught]) -> String {
             .collect();
         let (name, by) = (caught.bug.name(), by.join(", "));
         let first = caught.first.map_or("-".to_owned(), |seed| seed.to_string());
-        let within = match caught.count() < catches_needed() {
-            true => "never".to_owned(),
-            false => format!("{} seeds", caught.seeds),
+        let within = if caught.count() < catches_needed() {
+            "never".to_owned()
+        } else {
+            format!("{} seeds", caught.seeds)
         };
         writeln!(table, "{name:<28} {first:>11} {within:>12}  {by}").expect("writing to a string cannot fail");
     }

@@ -139,9 +139,10 @@ impl Finding {
             Some(fault) => format!("after {fault}"),
             None => "before any fault".to_owned(),
         };
-        match self.allowed {
-            true => format!("  {kind} {inputs} {cause}, which is allowed: {ids}"),
-            false => format!("  {} {inputs} {cause}: {ids}", kind.to_uppercase()),
+        if self.allowed {
+            format!("  {kind} {inputs} {cause}, which is allowed: {ids}")
+        } else {
+            format!("  {} {inputs} {cause}: {ids}", kind.to_uppercase())
         }
     }
 }

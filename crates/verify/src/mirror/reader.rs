@@ -105,9 +105,10 @@ impl<'a> Reader<'a> {
 
     async fn fetch(&mut self) -> Result<(), Error> {
         // Reading committed also checks the broker's index of aborted transactions, on which consumers rely.
-        let isolation = match self.position < self.last_stable {
-            true => IsolationLevel::ReadCommitted,
-            false => IsolationLevel::ReadUncommitted,
+        let isolation = if self.position < self.last_stable {
+            IsolationLevel::ReadCommitted
+        } else {
+            IsolationLevel::ReadUncommitted
         };
         match self
             .admin

@@ -40,11 +40,11 @@ pub(super) struct Chunks<'a> {
 impl<'a> Chunks<'a> {
     pub fn open(data: &'a [u8]) -> Result<Chunks<'a>, DecompressError> {
         let is_framed = data.starts_with(&MAGIC);
-        let rest = match is_framed {
-            true => data
-                .get(HEAD_SIZE..)
-                .ok_or_else(|| corrupt("the data ends within the framing header"))?,
-            false => data,
+        let rest = if is_framed {
+            data.get(HEAD_SIZE..)
+                .ok_or_else(|| corrupt("the data ends within the framing header"))?
+        } else {
+            data
         };
         Ok(Chunks {
             rest,
@@ -59,12 +59,11 @@ impl<'a> Chunks<'a> {
         if self.has_ended || (self.is_framed && self.rest.is_empty()) {
             return Ok(false);
         }
-        let chunk = match self.is_framed {
-            true => self.framed()?,
-            false => {
-                self.has_ended = true;
-                self.rest
-            }
+        let chunk = if self.is_framed {
+            self.framed()?
+        } else {
+            self.has_ended = true;
+            self.rest
         };
         let announced = snap::raw::decompress_len(chunk).map_err(corrupt)?;
         if announced > room {

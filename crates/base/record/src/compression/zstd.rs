@@ -36,9 +36,10 @@ impl Operation for Context {
     }
 
     fn finish<C: WriteBuf + ?Sized>(&mut self, _: &mut OutBuffer<C>, is_frame_complete: bool) -> io::Result<usize> {
-        match is_frame_complete {
-            true => Ok(0),
-            false => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "incomplete frame")),
+        if is_frame_complete {
+            Ok(0)
+        } else {
+            Err(io::Error::new(io::ErrorKind::UnexpectedEof, "incomplete frame"))
         }
     }
 }

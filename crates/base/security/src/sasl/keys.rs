@@ -89,9 +89,10 @@ impl KeySet {
         let keys = set.get("keys").and_then(Value::as_array);
         let keys = keys.ok_or(KeySetError::Malformed)?.iter().filter_map(Key::read);
         let keys: Vec<Key> = keys.take(KEYS_MAX).collect();
-        match keys.is_empty() {
-            true => Err(KeySetError::NoKey),
-            false => Ok(KeySet(keys)),
+        if keys.is_empty() {
+            Err(KeySetError::NoKey)
+        } else {
+            Ok(KeySet(keys))
         }
     }
 

@@ -98,9 +98,10 @@ impl ClientFirst {
 fn bearer(value: &str) -> Result<Secret, SaslError> {
     let (scheme, token) = value.split_once(' ').ok_or(SaslError::Malformed)?;
     let token = token.trim_start_matches(' ');
-    match scheme.eq_ignore_ascii_case("bearer") && is_token(token) {
-        true => Ok(Secret::new(token)),
-        false => Err(SaslError::Malformed),
+    if scheme.eq_ignore_ascii_case("bearer") && is_token(token) {
+        Ok(Secret::new(token))
+    } else {
+        Err(SaslError::Malformed)
     }
 }
 

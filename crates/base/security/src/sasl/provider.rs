@@ -42,16 +42,18 @@ impl FromStr for Location {
         let bad = || BadLocation(without_credentials(text));
         if let Some(path) = text.strip_prefix("file://") {
             let path = percent_decode_str(path).decode_utf8().map_err(|_| bad())?;
-            return match path.starts_with('/') {
-                true => Ok(Location::File(PathBuf::from(path.into_owned()))),
-                false => Err(bad()),
+            return if path.starts_with('/') {
+                Ok(Location::File(PathBuf::from(path.into_owned())))
+            } else {
+                Err(bad())
             };
         }
         let url: Uri = text.parse().map_err(|_| bad())?;
         let has_host = url.host().is_some_and(|host| !host.is_empty());
-        match matches!(url.scheme_str(), Some("https" | "http")) && has_host {
-            true => Ok(Location::Http(url)),
-            false => Err(bad()),
+        if matches!(url.scheme_str(), Some("https" | "http")) && has_host {
+            Ok(Location::Http(url))
+        } else {
+            Err(bad())
         }
     }
 }
@@ -137,9 +139,10 @@ async fn read(path: &Path) -> Result<Vec<u8>, FetchError> {
     let file = tokio::fs::File::open(path).await.map_err(failed)?;
     let mut file = file.take(ANSWER_BYTES_MAX as u64 + 1);
     file.read_to_end(&mut bytes).await.map_err(failed)?;
-    match bytes.len() > ANSWER_BYTES_MAX {
-        true => Err(FetchError::TooLong(path.display().to_string())),
-        false => klamm_text::transcode(&bytes).map_err(|error| failed(error.into())),
+    if bytes.len() > ANSWER_BYTES_MAX {
+        Err(FetchError::TooLong(path.display().to_string()))
+    } else {
+        klamm_text::transcode(&bytes).map_err(|error| failed(error.into()))
     }
 }
 

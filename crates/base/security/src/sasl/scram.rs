@@ -331,9 +331,10 @@ impl ServerProof {
         let signature = text.split(',').next().and_then(|field| field.strip_prefix("v="));
         let signature = signature.and_then(|signature| STANDARD.decode(signature).ok());
         let signature = signature.ok_or(SaslError::Malformed)?;
-        match signature.ct_eq(&self.0).into() {
-            true => Ok(()),
-            false => Err(SaslError::FalseServer),
+        if signature.ct_eq(&self.0).into() {
+            Ok(())
+        } else {
+            Err(SaslError::FalseServer)
         }
     }
 }
@@ -358,9 +359,10 @@ pub(super) fn unescaped(text: &str) -> Result<String, SaslError> {
         user.push(sign);
         user.push_str(rest);
     }
-    match user.is_empty() {
-        true => Err(SaslError::Malformed),
-        false => Ok(user),
+    if user.is_empty() {
+        Err(SaslError::Malformed)
+    } else {
+        Ok(user)
     }
 }
 

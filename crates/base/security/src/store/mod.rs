@@ -146,9 +146,10 @@ fn decrypted_key(bytes: Vec<u8>) -> Result<PrivateKeyDer<'static>, StoreError> {
 }
 
 fn not_empty<T>(path: &Path, certificates: Vec<T>) -> Result<Vec<T>, TlsError> {
-    match certificates.is_empty() {
-        true => Err(TlsError::NoCertificate(path.to_owned())),
-        false => Ok(certificates),
+    if certificates.is_empty() {
+        Err(TlsError::NoCertificate(path.to_owned()))
+    } else {
+        Ok(certificates)
     }
 }
 

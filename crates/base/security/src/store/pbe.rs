@@ -163,9 +163,10 @@ fn decrypt_jks(data: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
         mask = sha1(&[&password, &mask]);
         key.extend(chunk.iter().zip(&mask).map(|(byte, mask)| byte ^ mask));
     }
-    match sha1(&[&password, &key]) == checksum {
-        true => Ok(key),
-        false => Err(StoreError::WrongPassword),
+    if sha1(&[&password, &key]) == checksum {
+        Ok(key)
+    } else {
+        Err(StoreError::WrongPassword)
     }
 }
 

@@ -103,9 +103,10 @@ fn normalize(bytes: &[u8]) -> String {
             continue;
         }
         for part in line.split(DASHES).filter(|part| !part.is_empty()) {
-            match part.starts_with("BEGIN ") || part.starts_with("END ") {
-                true => normalized.extend([DASHES, part, DASHES, "\n"]),
-                false => normalized.extend([part, "\n"]),
+            if part.starts_with("BEGIN ") || part.starts_with("END ") {
+                normalized.extend([DASHES, part, DASHES, "\n"])
+            } else {
+                normalized.extend([part, "\n"])
             }
         }
     }

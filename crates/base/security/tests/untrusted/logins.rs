@@ -53,9 +53,10 @@ fn log_in(stored: &Credential, first: &[u8], last: &[u8]) -> Result<Vec<u8>, Sas
 }
 
 fn damage(random: &mut StdRng, message: &mut Vec<u8>, others: &[u8]) {
-    match random.random_bool(0.7) {
-        true => mutate(random, message),
-        false => mix(random, message, others),
+    if random.random_bool(0.7) {
+        mutate(random, message)
+    } else {
+        mix(random, message, others)
     }
 }
 
@@ -71,9 +72,10 @@ fn mutated_scram_logins_are_refused() {
         assert_eq!(alice.proof.check(&alice.answer), Ok(()));
         for _ in 0..rounds / 2 {
             let (mut first, mut last) = (alice.first.clone(), alice.last.clone());
-            match random.random_bool(0.3) {
-                true => damage(&mut random, &mut first, &other.first),
-                false => damage(&mut random, &mut last, &other.last),
+            if random.random_bool(0.3) {
+                damage(&mut random, &mut first, &other.first);
+            } else {
+                damage(&mut random, &mut last, &other.last);
             }
             let is_unchanged = first == alice.first && last == alice.last;
             let told = || {

@@ -55,9 +55,10 @@ fn mutated_tokens_are_refused() {
     assert_eq!(check(&good, &keys, NOW, &expected).unwrap().user, "alice");
     for _ in 0..rounds / ROUNDS_PER_TOKEN {
         let mut token = good.clone().into_bytes();
-        match random.random_bool(0.7) {
-            true => mutate(&mut random, &mut token),
-            false => mix(&mut random, &mut token, other.as_bytes()),
+        if random.random_bool(0.7) {
+            mutate(&mut random, &mut token);
+        } else {
+            mix(&mut random, &mut token, other.as_bytes());
         }
         let token = String::from_utf8_lossy(&token);
         assert_eq!(check(&token, &keys, NOW, &expected).is_ok(), token == good, "{token}");

@@ -52,9 +52,12 @@ impl<'a> Input<'a> {
 
     pub fn long(&mut self) -> Result<i64, Trouble> {
         let left = self.payload.len();
-        varint::read(&mut self.payload).map_err(|_| match left < varint::BYTES_MAX {
-            true => too_short(1, 0),
-            false => Trouble::new("a number has more than 10 bytes"),
+        varint::read(&mut self.payload).map_err(|_| {
+            if left < varint::BYTES_MAX {
+                too_short(1, 0)
+            } else {
+                Trouble::new("a number has more than 10 bytes")
+            }
         })
     }
 

@@ -42,11 +42,12 @@ fn print_except(types: &Types, form: Form, known: HashSet<String>) -> Result<Str
         ok: true,
     };
     printer.write(types.root, None);
-    match printer.ok {
-        true => Ok(printer.out),
-        false => Err(SchemaError::new(format!(
+    if printer.ok {
+        Ok(printer.out)
+    } else {
+        Err(SchemaError::new(format!(
             "the types are nested more than {DEPTH_MAX} deep"
-        ))),
+        )))
     }
 }
 

@@ -17,9 +17,10 @@ pub fn write(types: &Types, json: &str) -> Result<Vec<u8>, PayloadError> {
 
 /// Reads the JSON encoding of Avro's specification: unions name their branch, and logical types have no text form.
 pub fn write_standard(types: &Types, json: &str, bytes_max: usize) -> Result<Vec<u8>, PayloadError> {
-    match types.is_raw_bytes() {
-        true => Ok(binary(None, &parse(json)?)?),
-        false => encode(types, &parse(json)?, true, bytes_max),
+    if types.is_raw_bytes() {
+        Ok(binary(None, &parse(json)?)?)
+    } else {
+        encode(types, &parse(json)?, true, bytes_max)
     }
 }
 

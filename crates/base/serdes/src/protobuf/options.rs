@@ -175,9 +175,12 @@ fn is_too_deep(value: &str) -> bool {
 
 /// The option as it stands in a file, without `option` and without the semicolon.
 fn written(option: &UninterpretedOption) -> String {
-    let part = |part: &NamePart| match part.is_extension {
-        true => format!("({})", part.name_part),
-        false => part.name_part.clone(),
+    let part = |part: &NamePart| {
+        if part.is_extension {
+            format!("({})", part.name_part)
+        } else {
+            part.name_part.clone()
+        }
     };
     let name: Vec<String> = option.name.iter().map(part).collect();
     let value = if let Some(value) = &option.identifier_value {

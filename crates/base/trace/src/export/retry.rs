@@ -63,9 +63,10 @@ pub(super) fn retry(status: &Status) -> Retry {
         Code::Unknown => std::error::Error::source(status).is_some(),
         _ => false,
     };
-    match passes {
-        true => Retry::After(asked.unwrap_or_default()),
-        false => Retry::Never,
+    if passes {
+        Retry::After(asked.unwrap_or_default())
+    } else {
+        Retry::Never
     }
 }
 

@@ -134,9 +134,10 @@ struct Tally {
 
 impl Tally {
     fn told(&self, dry_run: bool) -> String {
-        let sent = match dry_run {
-            true => format!("would send {}", counted(self.sent, "record")),
-            false => format!("sent {}", counted(self.sent, "record")),
+        let sent = if dry_run {
+            format!("would send {}", counted(self.sent, "record"))
+        } else {
+            format!("sent {}", counted(self.sent, "record"))
         };
         let mut told = vec![sent];
         if self.replayed_before > 0 {

@@ -62,9 +62,10 @@ impl Report {
     /// Also says on standard error which partitions the total omits.
     pub async fn fetch(admin: &Admin, group: &GroupDescription) -> Result<Report, Failure> {
         let name = &group.group_id;
-        match group.group_type.is_share() {
-            true => super::share::report(admin, name).await,
-            false => Ok(Lag::fetch(admin, name, &group.members).await?.report(name)),
+        if group.group_type.is_share() {
+            super::share::report(admin, name).await
+        } else {
+            Ok(Lag::fetch(admin, name, &group.members).await?.report(name))
         }
     }
 

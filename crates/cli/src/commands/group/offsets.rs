@@ -112,9 +112,10 @@ pub(super) async fn stored_offsets(
     admin: &Admin,
     group: &GroupDescription,
 ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
-    Ok(match group.group_type.is_share() {
-        true => share::start_offsets(admin.list_share_group_offsets(&group.group_id).await?),
-        false => committed_offsets(admin.list_group_offsets(&group.group_id).await?),
+    Ok(if group.group_type.is_share() {
+        share::start_offsets(admin.list_share_group_offsets(&group.group_id).await?)
+    } else {
+        committed_offsets(admin.list_group_offsets(&group.group_id).await?)
     })
 }
 
@@ -171,9 +172,10 @@ pub async fn reset(common: &Common, client: &Client, args: ResetArgs) -> Result<
         numbers.clone_from(&args.partition);
     }
     let is_share = args.share || is_share_group(&admin, &args.group).await?;
-    let current = match is_share {
-        true => share::start_offsets(admin.list_share_group_offsets(&args.group).await?),
-        false => committed_offsets(admin.list_group_offsets(&args.group).await?),
+    let current = if is_share {
+        share::start_offsets(admin.list_share_group_offsets(&args.group).await?)
+    } else {
+        committed_offsets(admin.list_group_offsets(&args.group).await?)
     };
     let mut changes = Vec::with_capacity(numbers.len());
     for number in numbers {
@@ -189,9 +191,10 @@ pub async fn reset(common: &Common, client: &Client, args: ResetArgs) -> Result<
     }
     if !args.preview.is_dry_run() {
         let offsets = changes.iter().map(|change| (change.partition.clone(), change.after));
-        match is_share {
-            true => share::reset(&admin, &args.group, &offsets.collect()).await?,
-            false => commit(&admin, &args.group, &offsets.collect()).await?,
+        if is_share {
+            share::reset(&admin, &args.group, &offsets.collect()).await?
+        } else {
+            commit(&admin, &args.group, &offsets.collect()).await?
         }
     } else if admin
         .describe_group(&args.group)

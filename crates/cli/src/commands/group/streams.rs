@@ -17,9 +17,10 @@ pub(super) enum Described {
 impl Described {
     pub async fn fetch(admin: &Admin, name: &str) -> Result<Described, Failure> {
         let group = admin.describe_group(name).await?;
-        Ok(match group.group_type.is_streams() {
-            true => Described::Streams(admin.describe_streams_group(name).await?),
-            false => Described::Other(group),
+        Ok(if group.group_type.is_streams() {
+            Described::Streams(admin.describe_streams_group(name).await?)
+        } else {
+            Described::Other(group)
         })
     }
 
@@ -48,9 +49,10 @@ fn names(tasks: &BTreeMap<String, BTreeSet<i32>>) -> Vec<String> {
 }
 
 fn cell(items: &[String]) -> String {
-    match items.is_empty() {
-        true => "-".to_owned(),
-        false => items.join(","),
+    if items.is_empty() {
+        "-".to_owned()
+    } else {
+        items.join(",")
     }
 }
 

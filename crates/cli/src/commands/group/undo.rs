@@ -53,9 +53,10 @@ pub async fn run(common: &Common, admin: &Admin, args: &Args) -> Result<(), Fail
 }
 
 fn print(common: &Common, args: &Args, reset: &GroupReset) -> Result<(), Failure> {
-    let end = match args.preview.is_dry_run() {
-        true => "nothing was changed; add --execute to restore these offsets",
-        false => "done",
+    let end = if args.preview.is_dry_run() {
+        "nothing was changed; add --execute to restore these offsets"
+    } else {
+        "done"
     };
     let rows = reset.partitions.iter().map(|one| {
         json!({

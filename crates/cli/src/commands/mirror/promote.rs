@@ -136,9 +136,10 @@ pub async fn fail_over(common: &Common, admin: &Admin, args: &FailoverArgs) -> R
 }
 
 fn check_selected(mirror: &Mirror) -> Result<(), Failure> {
-    match mirror.topics.is_empty() {
-        true => Err(status::no_topics(mirror)),
-        false => Ok(()),
+    if mirror.topics.is_empty() {
+        Err(status::no_topics(mirror))
+    } else {
+        Ok(())
     }
 }
 

@@ -41,9 +41,10 @@ pub async fn run(common: &Common, admin: &Admin, args: &Args) -> Result<(), Fail
             () = stop.recv() => Ok(()),
         };
     }
-    let mirror = match args.until_caught_up {
-        true => catch_up(common, admin, selection).await?,
-        false => fetch(admin, selection).await?,
+    let mirror = if args.until_caught_up {
+        catch_up(common, admin, selection).await?
+    } else {
+        fetch(admin, selection).await?
     };
     print(common, &mirror, text::status)?;
     match failed(&mirror) {

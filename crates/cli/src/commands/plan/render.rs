@@ -54,9 +54,10 @@ pub fn details(plan: &Plan) -> String {
     let mut moves = Table::new(&["PARTITION", "FROM", "TO", "COPY", "REASON"]);
     let shown = &plan.moves[..plan.moves.len().min(MOVES_MAX)];
     for step in shown {
-        let bytes = match step.started {
-            true => format!("{} of {}", size(step.bytes_done), size(step.bytes)),
-            false => size(step.bytes),
+        let bytes = if step.started {
+            format!("{} of {}", size(step.bytes_done), size(step.bytes))
+        } else {
+            size(step.bytes)
         };
         let partition = format!("{}-{}", step.topic, step.partition);
         moves.row(vec![

@@ -142,9 +142,10 @@ fn views(state: &State, interval: Duration) -> Line {
         }
     });
     let names: Vec<String> = names.collect();
-    let pace = match state.paused {
-        true => "paused".to_owned(),
-        false => format!("every {} s", interval.as_secs_f64()),
+    let pace = if state.paused {
+        "paused".to_owned()
+    } else {
+        format!("every {} s", interval.as_secs_f64())
     };
     Line::plain(format!("{}  {pace}", names.join("")))
 }

@@ -100,9 +100,10 @@ impl Dev {
         }
         let body = to_bytes(request.into_body(), REQUEST_BYTES_MAX).await;
         let body = body.map_err(|_| Code::Invalid.because("the request is incomplete or larger than 64 MiB"))?;
-        let mut fields: Map<String, Value> = match body.is_empty() {
-            true => Map::new(),
-            false => serde_json::from_slice(&body).map_err(malformed)?,
+        let mut fields: Map<String, Value> = if body.is_empty() {
+            Map::new()
+        } else {
+            serde_json::from_slice(&body).map_err(malformed)?
         };
         let wait = Wait::new(timeout(fields.remove("timeout_ms"))?);
         wait.limit(operation, self.perform(operation, fields.into(), &wait))

@@ -106,9 +106,10 @@ impl Dev {
 
     pub(super) async fn read(&self, wanted: &Read, wait: &Wait) -> Result<Records<Record>, Problem> {
         let (client, topic) = (self.client(wait).await?, &wanted.topic);
-        let isolation = match wanted.uncommitted {
-            true => IsolationLevel::ReadUncommitted,
-            false => IsolationLevel::ReadCommitted,
+        let isolation = if wanted.uncommitted {
+            IsolationLevel::ReadUncommitted
+        } else {
+            IsolationLevel::ReadCommitted
         };
         let (mut records, mut bytes, mut positions) = (Vec::new(), 0, BTreeMap::new());
         loop {

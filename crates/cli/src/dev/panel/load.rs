@@ -291,9 +291,10 @@ impl Rate {
         }
         let (since, before) = self.0.front().copied().unwrap_or((now, count));
         let seconds = (now - since).as_secs_f64();
-        match seconds > 0.0 {
-            true => (count.saturating_sub(before) as f64 / seconds).round() as u64,
-            false => 0,
+        if seconds > 0.0 {
+            (count.saturating_sub(before) as f64 / seconds).round() as u64
+        } else {
+            0
         }
     }
 }

@@ -171,12 +171,13 @@ pub fn serve(listener: TcpListener, dev: Arc<Dev>, runtime: &Handle) -> anyhow::
 
 /// Refuses pages of other sites, also those whose name leads to this machine.
 async fn guard(request: Request, next: Next) -> Response {
-    let mut response = match is_own(request.headers()) {
-        true => next.run(request).await,
-        false => problem(
+    let mut response = if is_own(request.headers()) {
+        next.run(request).await
+    } else {
+        problem(
             StatusCode::FORBIDDEN,
             "only http://127.0.0.1 and http://localhost are served here",
-        ),
+        )
     };
     protect(response.headers_mut());
     response
@@ -266,9 +267,10 @@ async fn change_node(State(panel): State<Arc<Panel>>, Path((node, action)): Path
 }
 
 async fn change_load(State(panel): State<Arc<Panel>>, Json(wish): Json<LoadWish>) -> Response {
-    let changed = match wish.running {
-        true => panel.load.start().await,
-        false => panel.load.stop(),
+    let changed = if wish.running {
+        panel.load.start().await
+    } else {
+        panel.load.stop()
     };
     match changed {
         Ok(()) => {

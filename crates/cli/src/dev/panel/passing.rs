@@ -31,10 +31,7 @@ pub async fn pass_on(addresses: &[String], request: Request) -> Option<Response>
         let Ok(Ok(connection)) = timeout(CONNECT_MAX, Connection::open(&url, None)).await else {
             continue;
         };
-        let body = match may_repeat {
-            true => Body::empty(),
-            false => body.take()?,
-        };
+        let body = if may_repeat { Body::empty() } else { body.take()? };
         match timeout(ANSWER_MAX, ask(connection, url, &parts, body)).await {
             Ok(Ok(answer)) if may_repeat && is_for_others(answer.status()) => refused = Some(answer),
             Ok(Ok(answer)) => return Some(answer),

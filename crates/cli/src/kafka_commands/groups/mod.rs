@@ -150,9 +150,10 @@ async fn execute(args: &Args) -> Result<(), Failure> {
         return reset::run(&admin, &groups, args).await;
     }
     for group in groups {
-        match args.describe {
-            true => describe::run(&client, group, args).await?,
-            false => delete_offsets(&admin, group, named_partitions(&admin, &args.topic).await?).await?,
+        if args.describe {
+            describe::run(&client, group, args).await?
+        } else {
+            delete_offsets(&admin, group, named_partitions(&admin, &args.topic).await?).await?
         }
     }
     Ok(())
@@ -255,9 +256,10 @@ fn print_deletions(kind: &str, outcomes: Vec<(String, Result<(), String>)>) -> R
 
 async fn delete_offsets(admin: &Admin, group: &str, partitions: BTreeSet<TopicPartition>) -> Result<(), Failure> {
     let refused = admin.delete_group_offsets(group, &partitions).await?;
-    match refused.is_empty() {
-        true => outln!("Request succeeded for deleting offsets from group {group}.")?,
-        false => outln!("\nError: Encountered some partition-level error, see the follow-up details.")?,
+    if refused.is_empty() {
+        outln!("Request succeeded for deleting offsets from group {group}.")?;
+    } else {
+        outln!("\nError: Encountered some partition-level error, see the follow-up details.")?;
     }
     let rows = Vec::from_iter(partitions);
     let mut table = Columns::new(&rows);

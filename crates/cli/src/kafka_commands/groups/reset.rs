@@ -140,9 +140,10 @@ pub async fn run(admin: &Admin, groups: &[&str], args: &Args) -> Result<(), Fail
             print_active(group, &state)?;
             continue;
         }
-        let partitions = match args.all_topics || plan.is_some() {
-            true => None,
-            false => Some(named_partitions(admin, &args.topic).await?),
+        let partitions = if args.all_topics || plan.is_some() {
+            None
+        } else {
+            Some(named_partitions(admin, &args.topic).await?)
         };
         let offsets = new_offsets(admin, group, plan.as_deref(), &args.target, partitions).await?;
         if args.execute && !offsets.is_empty() {
@@ -154,9 +155,10 @@ pub async fn run(admin: &Admin, groups: &[&str], args: &Args) -> Result<(), Fail
                 .map(|(partition, offset)| (group, partition, offset)),
         );
     }
-    Ok(match args.export {
-        true => print_plan(&rows, args.group.len()),
-        false => print_table(&rows, 15),
+    Ok(if args.export {
+        print_plan(&rows, args.group.len())
+    } else {
+        print_table(&rows, 15)
     }?)
 }
 

@@ -98,9 +98,10 @@ async fn execute(args: &Args) -> Result<(), Failure> {
     if args.list {
         return list_with_states(listed, args.state.as_deref(), &["Empty", "Stable", "Dead"]);
     }
-    let groups: BTreeSet<&str> = match args.all_groups {
-        true => listed.iter().map(|group| group.group_id.as_str()).collect(),
-        false => args.group.iter().map(String::as_str).collect(),
+    let groups: BTreeSet<&str> = if args.all_groups {
+        listed.iter().map(|group| group.group_id.as_str()).collect()
+    } else {
+        args.group.iter().map(String::as_str).collect()
     };
     if args.delete {
         return delete(&admin, groups, &listed).await;
@@ -210,9 +211,10 @@ async fn reset_offsets(admin: &Admin, group: &str, args: &Args) -> Result<(), Fa
         }
         _ => {}
     }
-    let partitions = match args.all_topics {
-        true => admin.list_share_group_offsets(group).await?.into_keys().collect(),
-        false => named_partitions(admin, &args.topic).await?,
+    let partitions = if args.all_topics {
+        admin.list_share_group_offsets(group).await?.into_keys().collect()
+    } else {
+        named_partitions(admin, &args.topic).await?
     };
     let position = match args.to_datetime {
         Some(time) => Position::Time(time),

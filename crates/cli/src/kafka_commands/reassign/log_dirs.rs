@@ -132,15 +132,17 @@ pub async fn verify(admin: &Admin, wanted: &Assignment) -> Result<bool, Failure>
 pub async fn cancel(admin: &Admin, wanted: &Assignment, timeout: Duration) -> Result<(), Failure> {
     let Locations { mut current, future } = locate_moving(admin, wanted).await?;
     current.retain(|replica, _| future.contains_key(replica) && wanted.directories.contains_key(replica));
-    match current.is_empty() {
-        true => Ok(outln!("None of the specified partition moves are active.")?),
-        false => start(admin, &current, timeout).await,
+    if current.is_empty() {
+        Ok(outln!("None of the specified partition moves are active.")?)
+    } else {
+        start(admin, &current, timeout).await
     }
 }
 
 async fn locate_moving(admin: &Admin, wanted: &Assignment) -> Result<Locations, AdminError> {
-    match wanted.directories.is_empty() {
-        true => Ok(Locations::default()),
-        false => locate(admin, &wanted.replicas).await,
+    if wanted.directories.is_empty() {
+        Ok(Locations::default())
+    } else {
+        locate(admin, &wanted.replicas).await
     }
 }

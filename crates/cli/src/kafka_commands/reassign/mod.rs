@@ -124,13 +124,12 @@ async fn perform(args: &Args) -> Result<(), Failure> {
         execute(&admin, &wanted, &args.execution).await?;
         return log_dirs::start(&admin, &wanted.directories, timeout).await;
     }
-    let finished = match args.cancel {
-        true => {
-            cancel(&admin, &wanted.replicas).await?;
-            log_dirs::cancel(&admin, &wanted, timeout).await?;
-            true
-        }
-        false => verify(&admin, &wanted).await?,
+    let finished = if args.cancel {
+        cancel(&admin, &wanted.replicas).await?;
+        log_dirs::cancel(&admin, &wanted, timeout).await?;
+        true
+    } else {
+        verify(&admin, &wanted).await?
     };
     if finished && !args.preserve_throttles {
         throttles::clear(&admin, &wanted.replicas).await?;
@@ -224,9 +223,10 @@ async fn execute(admin: &Admin, wanted: &Assignment, args: &Execution) -> Result
         let brokers = wanted.directories.keys().map(|(broker, _)| *broker).collect();
         throttles::throttle_log_dirs(admin, &brokers, rate).await?;
     }
-    let change = match args.disallow_replication_factor_change {
-        true => ReplicationFactorChange::Refuse,
-        false => ReplicationFactorChange::Allow,
+    let change = if args.disallow_replication_factor_change {
+        ReplicationFactorChange::Refuse
+    } else {
+        ReplicationFactorChange::Allow
     };
     let requests = targets.iter().map(|(key, list)| (key.clone(), Some(list.clone())));
     let outcomes = admin.alter_partition_reassignments(&requests.collect(), change).await?;

@@ -127,9 +127,10 @@ impl Survey<'_> {
                 .windows(2)
                 .any(|pair| pair[0].replicas.len() != pair[1].replicas.len())
         };
-        let moves = match self.topics.iter().any(is_uneven) {
-            true => self.ask(self.admin.list_partition_reassignments()).await.ok(),
-            false => None,
+        let moves = if self.topics.iter().any(is_uneven) {
+            self.ask(self.admin.list_partition_reassignments()).await.ok()
+        } else {
+            None
         };
         let internal = self
             .topics

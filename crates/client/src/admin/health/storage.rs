@@ -83,9 +83,10 @@ fn of_backups(status: &BackupStatus) -> Option<Problem> {
     Some(Problem {
         area: ProblemArea::Backup,
         name: None,
-        severity: match status.is_late() && !is_copying {
-            true => Severity::Critical,
-            false => Severity::Warning,
+        severity: if status.is_late() && !is_copying {
+            Severity::Critical
+        } else {
+            Severity::Warning
         },
         text: match &status.problem {
             Some(problem) => format!("{state}: {problem}"),

@@ -150,9 +150,10 @@ impl Core {
 
     /// The offsets up to which records were returned, or stored if the program stores them.
     pub fn consumed(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
-        match self.stores_manually {
-            true => self.processed(),
-            false => self.committable(|partition| partition.position),
+        if self.stores_manually {
+            self.processed()
+        } else {
+            self.committable(|partition| partition.position)
         }
     }
 

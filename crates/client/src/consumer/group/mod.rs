@@ -345,9 +345,10 @@ impl Consumer {
             leader_epoch: record.leader_epoch,
             ..CommittedOffset::new(Offset(record.offset.0 + 1))
         };
-        match self.shared.core().store(&partition, &next) {
-            true => Ok(()),
-            false => Err(ConsumeError::NotAssigned { partition }),
+        if self.shared.core().store(&partition, &next) {
+            Ok(())
+        } else {
+            Err(ConsumeError::NotAssigned { partition })
         }
     }
 

@@ -183,9 +183,10 @@ impl Coordinator {
             };
             let waited = begin.elapsed();
             if waited >= config.api_timeout {
-                return failed(match step.adds() {
-                    true => TransactionError::Incomplete { doing, waited, cause },
-                    false => TransactionError::Unavailable { doing, waited, cause },
+                return failed(if step.adds() {
+                    TransactionError::Incomplete { doing, waited, cause }
+                } else {
+                    TransactionError::Unavailable { doing, waited, cause }
                 });
             }
             sleep(pause).await;

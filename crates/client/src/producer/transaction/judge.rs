@@ -112,11 +112,12 @@ impl Failure {
             TransactionError::Unavailable { .. } => true,
             _ => self.in_doubt || asked_before,
         };
-        match uncertain {
-            true => TransactionError::MaybeCommitted {
+        if uncertain {
+            TransactionError::MaybeCommitted {
                 cause: Arc::new(self.error),
-            },
-            false => self.error,
+            }
+        } else {
+            self.error
         }
     }
 }

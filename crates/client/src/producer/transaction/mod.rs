@@ -181,9 +181,10 @@ impl TransactionalProducer {
                         self.identity = identity;
                     }
                     Err(failed) => {
-                        let failure = match committed {
-                            true => failed.of_commit(asked_before),
-                            false => failed.error,
+                        let failure = if committed {
+                            failed.of_commit(asked_before)
+                        } else {
+                            failed.error
                         };
                         if failure.recovery() == Recovery::Abort {
                             self.stage = Stage::Open;

@@ -278,9 +278,10 @@ impl Core {
         let takes_turns = fetching > 1 && (limit < fetching || limit == left);
         let allowance = Allowance {
             records_max: (limit / fetching.max(1)).max(1),
-            wait_max: match takes_turns || self.is_failing() {
-                true => self.config.fetch_wait_max.min(SHORT_WAIT),
-                false => self.config.fetch_wait_max,
+            wait_max: if takes_turns || self.is_failing() {
+                self.config.fetch_wait_max.min(SHORT_WAIT)
+            } else {
+                self.config.fetch_wait_max
             },
         };
         let mut room = limit.saturating_sub(self.sessions.values().map(Session::prefetched).sum());

@@ -148,9 +148,10 @@ enum Login {
 
 impl Shared {
     async fn serve(&self, mut stream: impl AsyncRead + AsyncWrite + Unpin) {
-        let mut login = match self.settings.protocol.has_login() {
-            true => Login::None,
-            false => Login::Done,
+        let mut login = if self.settings.protocol.has_login() {
+            Login::None
+        } else {
+            Login::Done
         };
         while let Some(request) = next_request(&mut stream).await {
             let Some(answer) = self.answer(&request, &mut login) else {
@@ -216,9 +217,10 @@ impl Shared {
                 let is_of_other_cluster = first.extensions.iter().any(|(_, cluster)| cluster != "ours");
                 // The tokens of Amazon MSK are URLs in Base64.
                 let is_good = first.token.reveal() == TOKEN || first.token.reveal().starts_with("aHR0cHM6Ly9rYWZrYS5l");
-                match is_good && !is_of_other_cluster {
-                    true => (Login::Done, Vec::new()),
-                    false => (Login::Chosen(mechanism), oauthbearer::REFUSAL.to_vec()),
+                if is_good && !is_of_other_cluster {
+                    (Login::Done, Vec::new())
+                } else {
+                    (Login::Chosen(mechanism), oauthbearer::REFUSAL.to_vec())
                 }
             }
             Login::Chosen(mechanism) if mechanism == "AWS_MSK_IAM" => {

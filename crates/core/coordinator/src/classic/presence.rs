@@ -133,10 +133,11 @@ fn end_sessions(draft: &mut Draft<'_>, now: Moment) {
         .collect();
     members.sort();
     for (_, member, has_left) in &members {
-        match has_left {
+        if *has_left {
             // The former coordinator has told the history.
-            true => drop_member(draft, member),
-            false => remove(draft, member, Removal::SessionExpired),
+            drop_member(draft, member)
+        } else {
+            remove(draft, member, Removal::SessionExpired)
         }
     }
     let lapsed = !pending.is_empty();

@@ -49,9 +49,10 @@ pub fn commit_in_transaction(draft: &mut Draft<'_>, offsets: &Offsets, id: CallI
         validate_in_transaction(draft, offsets, call, answer)
     };
     for record in decide(draft, offsets, id, &call.offsets, validate) {
-        match is_planted(Bug::ShowOffsetsEarly) {
-            true => draft.record(record),
-            false => draft.record_in_transaction(producer, record),
+        if is_planted(Bug::ShowOffsetsEarly) {
+            draft.record(record)
+        } else {
+            draft.record_in_transaction(producer, record)
         }
     }
 }
@@ -156,26 +157,29 @@ fn check_kind(draft: &Draft<'_>, call: &CommitOffsets) -> Result<(), ErrorCode> 
 }
 
 fn check_renames(draft: &Draft<'_>) -> Result<(), ErrorCode> {
-    match draft.awaits_rename {
-        true => Err(ErrorCode::CoordinatorLoadInProgress),
-        false => Ok(()),
+    if draft.awaits_rename {
+        Err(ErrorCode::CoordinatorLoadInProgress)
+    } else {
+        Ok(())
     }
 }
 
 /// A commit from a client that is not a member creates its group.
 fn check_room(draft: &Draft<'_>) -> Result<(), ErrorCode> {
-    match draft.exceeds_group_limit {
-        true => Err(ErrorCode::PolicyViolation),
-        false => Ok(()),
+    if draft.exceeds_group_limit {
+        Err(ErrorCode::PolicyViolation)
+    } else {
+        Ok(())
     }
 }
 
 /// Every record repeats the names of group and topic, so a small request could produce very large records.
 fn check_size(call: &CommitOffsets) -> Result<(), ErrorCode> {
     let of_topic = |topic: &CommitTopic| topic.partitions.len() * (call.group.len() + topic.name.len());
-    match call.topics.iter().map(of_topic).sum::<usize>() > NAMES_BYTES_MAX {
-        true => Err(ErrorCode::InvalidCommitOffsetSize),
-        false => Ok(()),
+    if call.topics.iter().map(of_topic).sum::<usize>() > NAMES_BYTES_MAX {
+        Err(ErrorCode::InvalidCommitOffsetSize)
+    } else {
+        Ok(())
     }
 }
 

@@ -59,9 +59,12 @@ fn named(offsets: &Offsets, call: &FetchOffsets) -> Vec<FetchedTopic> {
             name: topic.name.clone(),
             id: topic.id,
             partitions: partitions
-                .map(|partition| match is_stable(offsets, call, &topic.name, *partition) {
-                    true => answer(*partition, found(partition)),
-                    false => unstable(*partition),
+                .map(|partition| {
+                    if is_stable(offsets, call, &topic.name, *partition) {
+                        answer(*partition, found(partition))
+                    } else {
+                        unstable(*partition)
+                    }
                 })
                 .collect(),
         }
@@ -78,9 +81,12 @@ fn all(draft: &Draft<'_>, offsets: &Offsets, call: &FetchOffsets) -> Vec<Fetched
         id: draft.topics.by_name(name).map_or(TopicId::ZERO, |topic| topic.id),
         partitions: committed
             .iter()
-            .map(|(&partition, found)| match is_stable(offsets, call, name, partition) {
-                true => answer(partition, Some(found)),
-                false => unstable(partition),
+            .map(|(&partition, found)| {
+                if is_stable(offsets, call, name, partition) {
+                    answer(partition, Some(found))
+                } else {
+                    unstable(partition)
+                }
             })
             .collect(),
     });

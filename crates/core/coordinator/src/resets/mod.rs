@@ -54,9 +54,10 @@ impl Resets {
     }
 
     pub fn group_is_gone(&mut self, group: &str) {
-        match self.groups.contains_key(group) {
-            true => self.orphans.insert(group.to_owned()),
-            false => self.orphans.remove(group),
+        if self.groups.contains_key(group) {
+            self.orphans.insert(group.to_owned())
+        } else {
+            self.orphans.remove(group)
         };
     }
 

@@ -79,9 +79,10 @@ impl Activity {
 pub(crate) fn remember(shard: &Shard, at: At, undoable: &Undoable, mut decision: Decision) -> Decision {
     let group = undoable.call.group().unwrap_or_default();
     let is_share_group = matches!(undoable.call, Call::Share { .. });
-    let certainty = match is_share_group {
-        true => changes_delivery_state(shard, &decision).then_some(Certainty::Certain),
-        false => judge_commit(shard, group, undoable.sender, &decision),
+    let certainty = if is_share_group {
+        changes_delivery_state(shard, &decision).then_some(Certainty::Certain)
+    } else {
+        judge_commit(shard, group, undoable.sender, &decision)
     };
     let client_id = || undoable.client_id.chars().take(CLIENT_ID_CHARS_MAX).collect::<String>();
     let is_obsolete = |presumed: &Reset| {

@@ -94,9 +94,10 @@ pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Record, Unrea
             partitions: partitions.collect(),
         }
     })?;
-    let certainty = match key.is_presumed {
-        true => Certainty::Presumed,
-        false => Certainty::Certain,
+    let certainty = if key.is_presumed {
+        Certainty::Presumed
+    } else {
+        Certainty::Certain
     };
     Ok(reset_record(key.group_id, certainty, reset))
 }

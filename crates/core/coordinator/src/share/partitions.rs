@@ -167,11 +167,12 @@ pub(crate) fn of_deleted_topics(shard: &Shard) -> impl Iterator<Item = crate::Re
 }
 
 fn check_empty(group: &Group) -> Result<(), Refusal> {
-    match group.is_empty() {
-        true => Ok(()),
-        false => Err(Refusal::new(
+    if group.is_empty() {
+        Ok(())
+    } else {
+        Err(Refusal::new(
             ErrorCode::NonEmptyGroup,
             "the group has members: stop its consumers first",
-        )),
+        ))
     }
 }

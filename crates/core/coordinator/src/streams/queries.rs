@@ -71,9 +71,10 @@ fn described(group: &Group, topics: &Topics) -> Described {
         assignment_epoch: group.target_epoch,
         topology,
         members: members.collect(),
-        statuses: match group.is_empty() {
-            true => Vec::new(),
-            false => statuses(group, &layout, None),
+        statuses: if group.is_empty() {
+            Vec::new()
+        } else {
+            statuses(group, &layout, None)
         },
     }
 }

@@ -161,9 +161,10 @@ impl Subtopology {
                 && fit(&group.source_patterns, self.source_patterns.len())
                 && fit(&group.repartition_sources, self.repartition_sources.len())
         };
-        match self.copartition_groups.iter().all(is_valid) {
-            true => Ok(()),
-            false => Err("has a copartition group with an index that is out of range".to_owned()),
+        if self.copartition_groups.iter().all(is_valid) {
+            Ok(())
+        } else {
+            Err("has a copartition group with an index that is out of range".to_owned())
         }
     }
 

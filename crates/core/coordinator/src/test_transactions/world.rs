@@ -154,9 +154,10 @@ impl World {
             counts: Counts::default(),
         };
         for id in IDS.into_iter().cycle().take(2 * IDS.len()) {
-            let generation = match world.random.random_bool(0.5) {
-                true => Generation::First,
-                false => Generation::Second,
+            let generation = if world.random.random_bool(0.5) {
+                Generation::First
+            } else {
+                Generation::Second
             };
             world.clients.push(Client {
                 id: id.to_owned(),
@@ -394,9 +395,10 @@ impl World {
             own.step = Step::Stopped;
         }
         own.transaction = self.number;
-        own.outcome = match self.random.random_ratio(1, 4) {
-            true => Outcome::Abort,
-            false => Outcome::Commit,
+        own.outcome = if self.random.random_ratio(1, 4) {
+            Outcome::Abort
+        } else {
+            Outcome::Commit
         };
         self.outcomes.insert(self.number, (own.id.clone(), None));
     }

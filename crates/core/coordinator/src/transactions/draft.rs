@@ -106,9 +106,10 @@ impl<'a> Draft<'a> {
     /// It has to wait.
     pub fn wait_for_end_before(&self, producer: Producer) -> Result<(), Refusal> {
         let transaction = self.entry.transaction.as_ref();
-        match transaction.is_some_and(|transaction| transaction.is_followed_by(producer)) {
-            true => Err(Refusal::Wait),
-            false => Ok(()),
+        if transaction.is_some_and(|transaction| transaction.is_followed_by(producer)) {
+            Err(Refusal::Wait)
+        } else {
+            Ok(())
         }
     }
 

@@ -39,9 +39,10 @@ pub fn end(draft: &mut Draft<'_>, call: &End) -> Result<Reply, Refusal> {
     draft.wait_for_end_before(call.producer)?;
     let transaction = draft.entry.transaction.as_ref();
     let transaction = transaction.ok_or(ErrorCode::InvalidProducerIdMapping)?;
-    let (sent, generation) = match call.version >= SECOND_GENERATION {
-        true => (second_sent(transaction, call)?, Generation::Second),
-        false => (first_sent(transaction, call)?, Generation::First),
+    let (sent, generation) = if call.version >= SECOND_GENERATION {
+        (second_sent(transaction, call)?, Generation::Second)
+    } else {
+        (first_sent(transaction, call)?, Generation::First)
     };
     let ended_so = match transaction.state {
         State::PrepareCommit | State::CompleteCommit => Some(Outcome::Commit),
@@ -60,9 +61,10 @@ pub fn end(draft: &mut Draft<'_>, call: &End) -> Result<Reply, Refusal> {
         State::PrepareCommit | State::PrepareAbort if ended_so == Some(call.outcome) => return Err(Refusal::Wait),
         State::CompleteCommit | State::CompleteAbort if sent == Sent::Again && ended_so == Some(call.outcome) => {
             // If a fence has taken the last epoch, there is none to go on with.
-            return match transaction.producer.epoch <= EPOCH_MAX {
-                true => Ok(Reply::End(ErrorCode::None, transaction.producer)),
-                false => Err(ErrorCode::ProducerFenced.into()),
+            return if transaction.producer.epoch <= EPOCH_MAX {
+                Ok(Reply::End(ErrorCode::None, transaction.producer))
+            } else {
+                Err(ErrorCode::ProducerFenced.into())
             };
         }
         State::Empty | State::CompleteCommit | State::CompleteAbort
@@ -77,9 +79,10 @@ fn first_sent(transaction: &Transaction, call: &End) -> Result<Sent, ErrorCode> 
     if transaction.producer.id != call.producer.id {
         return Err(ErrorCode::InvalidProducerIdMapping);
     }
-    match transaction.producer.epoch == call.producer.epoch {
-        true => Ok(Sent::Again),
-        false => Err(ErrorCode::ProducerFenced),
+    if transaction.producer.epoch == call.producer.epoch {
+        Ok(Sent::Again)
+    } else {
+        Err(ErrorCode::ProducerFenced)
     }
 }
 
@@ -101,17 +104,19 @@ fn second_sent(transaction: &Transaction, call: &End) -> Result<Sent, ErrorCode>
     if known.epoch == named.epoch && named.epoch <= EPOCH_MAX {
         return Ok(Sent::Now);
     }
-    match may_repeat && i32::from(known.epoch.0) == i32::from(named.epoch.0) + 1 {
-        true => Ok(Sent::Again),
-        false => Err(ErrorCode::ProducerFenced),
+    if may_repeat && i32::from(known.epoch.0) == i32::from(named.epoch.0) + 1 {
+        Ok(Sent::Again)
+    } else {
+        Err(ErrorCode::ProducerFenced)
     }
 }
 
 fn prepare(draft: &mut Draft<'_>, call: &End, generation: Generation) -> Result<Reply, Refusal> {
     let is_last_epoch = call.producer.epoch >= EPOCH_MAX;
-    let next_id = match generation == Generation::Second && is_last_epoch {
-        true => draft.new_producer_id()?,
-        false => ProducerId::NONE,
+    let next_id = if generation == Generation::Second && is_last_epoch {
+        draft.new_producer_id()?
+    } else {
+        ProducerId::NONE
     };
     let now = draft.ground.at.wall.0;
     let Some(transaction) = &mut draft.entry.transaction else {

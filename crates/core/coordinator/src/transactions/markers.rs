@@ -129,15 +129,16 @@ fn complete(draft: &mut Draft<'_>) {
 
 /// A loaded transaction whose outcome is decided: nobody knows which markers were written.
 pub fn start(transaction: &Transaction, at: At) -> Progress {
-    match transaction.state.is_prepared() {
-        true => Progress {
+    if transaction.state.is_prepared() {
+        Progress {
             connection: None,
             left: transaction.partitions.clone(),
             again: transaction.partitions.clone(),
             again_at: Some(at.moment),
             parked: Vec::new(),
-        },
-        false => Progress::default(),
+        }
+    } else {
+        Progress::default()
     }
 }
 

@@ -75,9 +75,10 @@ fn of_producer<'a>(
     match transaction {
         Some(transaction) if transaction.producer.id == producer.id => {
             // Nobody is given an epoch above the highest, so who names it has guessed.
-            match transaction.producer.epoch == producer.epoch && producer.epoch <= EPOCH_MAX {
-                true => Ok(transaction),
-                false => Err(ErrorCode::ProducerFenced),
+            if transaction.producer.epoch == producer.epoch && producer.epoch <= EPOCH_MAX {
+                Ok(transaction)
+            } else {
+                Err(ErrorCode::ProducerFenced)
             }
         }
         _ => Err(ErrorCode::InvalidProducerIdMapping),

@@ -36,9 +36,10 @@ pub fn list(shard: &Shard, now_ms: i64, filter: &TransactionFilter) -> Reply {
 
 pub fn describe(shard: &Shard, id: &str) -> Reply {
     let mut described = Described {
-        error: match id.is_empty() {
-            true => ErrorCode::InvalidRequest,
-            false => ErrorCode::TransactionalIdNotFound,
+        error: if id.is_empty() {
+            ErrorCode::InvalidRequest
+        } else {
+            ErrorCode::TransactionalIdNotFound
         },
         id: id.to_owned(),
         state: None,

@@ -26,9 +26,10 @@ fn in_state(state: State, of: Producer, change: impl FnOnce(&mut Transaction)) -
         last_epoch: ProducerEpoch::NONE,
         timeout_ms: 60_000,
         state,
-        partitions: match state.is_over() {
-            true => super::Partitions::new(),
-            false => topic(&[0]),
+        partitions: if state.is_over() {
+            super::Partitions::new()
+        } else {
+            topic(&[0])
         },
         updated_ms: WALL,
         started_ms: WALL,

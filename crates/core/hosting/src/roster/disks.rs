@@ -173,9 +173,10 @@ impl Roster {
                     log.last_epoch == chosen.last_epoch || log.last_epoch >= pass.image.clean_since(id);
                 is_behind && is_same_history && !chosen.is_damaged && !log.is_damaged
             };
-            let disposal = match chosen.as_ref().is_some_and(is_contained) {
-                true => Disposal::Delete,
-                false => Disposal::Stray,
+            let disposal = if chosen.as_ref().is_some_and(is_contained) {
+                Disposal::Delete
+            } else {
+                Disposal::Stray
             };
             pass.changes.orders.push(self.discard(log, disposal));
         }

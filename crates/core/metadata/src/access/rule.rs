@@ -109,9 +109,10 @@ impl<'a> AccessRule<'a> {
             resource_name: &message.resource_name,
             principal: &message.principal,
             host: &message.host,
-            operation: match operation == i32::from(ALL_OPERATIONS) {
-                true => None,
-                false => Some(Operation::from_code(operation).ok_or_else(invalid("operation", operation))?),
+            operation: if operation == i32::from(ALL_OPERATIONS) {
+                None
+            } else {
+                Some(Operation::from_code(operation).ok_or_else(invalid("operation", operation))?)
             },
             permission: Permission::from_code(permission).ok_or_else(invalid("permissionType", permission))?,
         })

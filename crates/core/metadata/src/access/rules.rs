@@ -87,10 +87,11 @@ impl AccessRules {
         // What allows something may be outweighed by rules of other patterns.
         let is_one_allowed = literal.any(|(name, _)| question.answer(patterns.about(name)) == Verdict::Allowed)
             || prefixed.any(|(prefix, _)| question.answer(patterns.about_all(prefix)) == Verdict::Allowed);
-        match is_one_allowed {
-            true => Verdict::Allowed,
+        if is_one_allowed {
+            Verdict::Allowed
+        } else {
             // There is always a name that no other rule is about.
-            false => question.answer(patterns.literal.get(EVERY)),
+            question.answer(patterns.literal.get(EVERY))
         }
     }
 

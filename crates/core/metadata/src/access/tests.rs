@@ -110,9 +110,10 @@ proptest! {
                 let decided = rules.decide(asker, operation, ResourceType::Topic, name);
                 prop_assert_eq!(decided, verdict, "{:?} {:?} {}", asker, operation, name);
             }
-            let any = match walked.contains(&Verdict::Allowed) {
-                true => Verdict::Allowed,
-                false => walk(&model, asker, operation, "z"),
+            let any = if walked.contains(&Verdict::Allowed) {
+                Verdict::Allowed
+            } else {
+                walk(&model, asker, operation, "z")
             };
             prop_assert_eq!(rules.decide_any(asker, operation, ResourceType::Topic), any, "{:?} {:?}", asker, operation);
         }

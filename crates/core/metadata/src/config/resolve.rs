@@ -187,9 +187,10 @@ impl Image {
 
     /// The value of a cluster setting that nobody has set. An upgrade must not start to keep deleted data.
     pub(super) fn built_in_default(&self, setting: &table::ClusterSetting) -> &'static str {
-        match setting.name == DELETED_RETENTION && self.first_level().is_none() {
-            true => "0",
-            false => setting.default,
+        if setting.name == DELETED_RETENTION && self.first_level().is_none() {
+            "0"
+        } else {
+            setting.default
         }
     }
 

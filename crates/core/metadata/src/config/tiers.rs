@@ -189,9 +189,10 @@ impl Image {
     pub(crate) fn check_tier_settings(&self, topic: &str, own: &Settings) -> Result<(), String> {
         let (values, was_tiered) = (Values { image: self, own }, self.is_tiered(topic));
         if !values.is_on(REMOTE_STORAGE_ENABLE) {
-            return match was_tiered && !values.is_on("remote.log.delete.on.disable") {
-                true => Err(DISABLING.to_owned()),
-                false => Ok(()),
+            return if was_tiered && !values.is_on("remote.log.delete.on.disable") {
+                Err(DISABLING.to_owned())
+            } else {
+                Ok(())
             };
         }
         if let Some(reason) = self.lacks_bucket().filter(|_| !was_tiered) {

@@ -357,9 +357,10 @@ impl ActiveController {
 
     fn propose(&mut self, step: &mut Step<'_>, batch: MetadataBatch, replies: Vec<Answer>) {
         let bytes_max = step.settings.entry_bytes_max;
-        let entries = match step.image.has_operations() && batch.encoded_len() > bytes_max {
-            true => split_batch(&batch, bytes_max),
-            false => vec![batch],
+        let entries = if step.image.has_operations() && batch.encoded_len() > bytes_max {
+            split_batch(&batch, bytes_max)
+        } else {
+            vec![batch]
         };
         self.propose_next(step, entries.into(), replies);
     }

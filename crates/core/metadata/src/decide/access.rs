@@ -194,12 +194,11 @@ pub(super) fn check_rule(asked: &schema::AccessRule) -> Result<AccessRule<'_>, R
 
 pub(super) fn delete_rules(overlay: &mut Overlay, request: &DeleteAccessRulesRequest) -> DeleteAccessRulesReply {
     let results = request.filters.iter().enumerate().map(|(position, filter)| {
-        let outcome = match position < FILTERS_MAX {
-            true => delete_matching(overlay, filter),
-            false => {
-                let text = format!("the request has more than {FILTERS_MAX} filters");
-                Err(Refusal::new(ErrorCode::InvalidRequest, text))
-            }
+        let outcome = if position < FILTERS_MAX {
+            delete_matching(overlay, filter)
+        } else {
+            let text = format!("the request has more than {FILTERS_MAX} filters");
+            Err(Refusal::new(ErrorCode::InvalidRequest, text))
         };
         let (error_code, error_message) = error_fields(&outcome);
         DeletedAccessRules {

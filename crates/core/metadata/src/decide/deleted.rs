@@ -108,9 +108,10 @@ fn purge_requested(overlay: &mut Overlay, request: &PurgeTopicsRequest) -> Resul
         }
         ids.push(id);
     }
-    let reason = match request.for_disk_space {
-        true => "a broker is low on disk space",
-        false => "an operator requested it",
+    let reason = if request.for_disk_space {
+        "a broker is low on disk space"
+    } else {
+        "an operator requested it"
     };
     for id in ids {
         purge(overlay, id, reason);

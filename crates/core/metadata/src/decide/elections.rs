@@ -50,9 +50,10 @@ pub(crate) fn elect_preferred(overlay: &mut Overlay, key: TopicPartition) -> Res
         ));
     }
     let Some(preferred) = preferred.filter(|&broker| can_take_over(overlay.image(), state, broker)) else {
-        let text = match preferred.is_some_and(|broker| overlay.image().is_replica_full(state, broker)) {
-            true => "the preferred replica's disk is full",
-            false => "the preferred replica is not alive or not in sync",
+        let text = if preferred.is_some_and(|broker| overlay.image().is_replica_full(state, broker)) {
+            "the preferred replica's disk is full"
+        } else {
+            "the preferred replica is not alive or not in sync"
         };
         return Err(Refusal::new(ErrorCode::PreferredLeaderNotAvailable, text));
     };

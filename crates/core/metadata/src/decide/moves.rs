@@ -237,9 +237,10 @@ impl Subject {
             // At most the order changes.
             return self.can_shrink_to(image, target);
         }
-        let minimum = match is_planted(Bug::FinishBelowMinimum) {
-            true => 1,
-            false => min_isr_for(self.min_insync_replicas, target),
+        let minimum = if is_planted(Bug::FinishBelowMinimum) {
+            1
+        } else {
+            min_isr_for(self.min_insync_replicas, target)
         };
         added.all(|broker| self.is_in_sync(image, broker)) && self.can_serve(image, target, minimum)
     }

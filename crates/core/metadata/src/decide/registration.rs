@@ -88,9 +88,11 @@ fn register(overlay: &mut Overlay, request: &RegisterBrokerRequest, claim: Claim
         }
     }
     let is_first = overlay.image().awaits_registration(report.broker);
-    let basis = match is_first && (previous.is_some() || overlay.image().has_recovery_hold()) {
-        true if !is_planted(Bug::TrustRecoveredIsr) => Basis::Logs,
-        _ => Basis::Metadata,
+    let compares_logs = is_first && (previous.is_some() || overlay.image().has_recovery_hold());
+    let basis = if compares_logs && !is_planted(Bug::TrustRecoveredIsr) {
+        Basis::Logs
+    } else {
+        Basis::Metadata
     };
     let stored = report.directories.values().map(|directory| directory.stored).max();
     let stored = stored.unwrap_or(BrokerEpoch::NONE);

@@ -310,9 +310,10 @@ fn read_pointer(image: &Image, message: &schema::TierPointer, predecessor: u64) 
     let has_offsets = pointer.log_start.0 >= 0 && pointer.tiered_end.0 >= 0;
     let needed = usize::from(pointer.has_records());
     let has_key = (needed..=KEY_BYTES_MAX).contains(&pointer.manifest.len());
-    match has_offsets && has_key && pointer.last_epoch.0 <= LEADER_EPOCH_MAX {
-        true => Ok(pointer),
-        false => Err(invalid("the pointer has an impossible offset, epoch or manifest key")),
+    if has_offsets && has_key && pointer.last_epoch.0 <= LEADER_EPOCH_MAX {
+        Ok(pointer)
+    } else {
+        Err(invalid("the pointer has an impossible offset, epoch or manifest key"))
     }
 }
 

@@ -173,12 +173,13 @@ impl Image {
     }
 
     fn plans_mut(&mut self) -> Result<&mut Plans, Misfit> {
-        match self.has_operations() {
-            true => Ok(Arc::make_mut(&mut self.plans)),
-            false => Err(Misfit::Kind(
+        if self.has_operations() {
+            Ok(Arc::make_mut(&mut self.plans))
+        } else {
+            Err(Misfit::Kind(
                 "a plan",
                 "needs a higher metadata level than the cluster has",
-            )),
+            ))
         }
     }
 
@@ -320,9 +321,10 @@ impl Image {
     }
 
     fn check_operations_level(&self, kind: &'static str) -> Applied {
-        match self.has_operations() {
-            true => Ok(()),
-            false => Err(Misfit::Kind(kind, "needs a higher metadata level than the cluster has")),
+        if self.has_operations() {
+            Ok(())
+        } else {
+            Err(Misfit::Kind(kind, "needs a higher metadata level than the cluster has"))
         }
     }
 

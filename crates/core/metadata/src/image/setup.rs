@@ -55,9 +55,10 @@ impl Setup {
     }
 
     pub fn set_defaults(&mut self, message: &schema::NodeDefaults) {
-        match is_empty(message) {
-            true => self.by_node.remove(&NodeId(message.node)),
-            false => self.by_node.insert(NodeId(message.node), message.clone()),
+        if is_empty(message) {
+            self.by_node.remove(&NodeId(message.node))
+        } else {
+            self.by_node.insert(NodeId(message.node), message.clone())
         };
         let mut nodes: Vec<_> = self.by_node.values().collect();
         nodes.sort_by_key(|node| (!node.is_broker, node.node));

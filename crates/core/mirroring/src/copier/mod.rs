@@ -217,9 +217,10 @@ impl Copier {
     /// Like [`Copier::on_position`], but the local leader accepts no records. Fetched batches are dropped. The log start
     /// still follows the source's, because nothing else frees disk space.
     pub fn hold(&mut self, now: Timestamp, (log_end, high_watermark): (Offset, HighWatermark), obstacle: String) {
-        match self.is_held {
-            true => self.obstacle = Some(obstacle),
-            false => self.suspend(obstacle),
+        if self.is_held {
+            self.obstacle = Some(obstacle);
+        } else {
+            self.suspend(obstacle);
         }
         (self.is_held, self.end, self.committed) = (true, Some(log_end), Offset(high_watermark.0));
         self.ask_for_start_regularly(now);

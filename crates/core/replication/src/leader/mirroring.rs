@@ -96,9 +96,12 @@ impl Leader {
 
     /// Whether all in-sync replicas have stored this log start. Other replicas must store it before they join the ISR.
     fn isr_has_deleted(&self, ctx: &Context<'_>, below: LogStartOffset) -> bool {
-        self.counted().all(|node| match node == ctx.me {
-            true => ctx.log.log_start_stored >= below,
-            false => self.peers.get(&node).and_then(|peer| peer.acked?.log_start) >= Some(below),
+        self.counted().all(|node| {
+            if node == ctx.me {
+                ctx.log.log_start_stored >= below
+            } else {
+                self.peers.get(&node).and_then(|peer| peer.acked?.log_start) >= Some(below)
+            }
         })
     }
 
@@ -120,9 +123,12 @@ impl Leader {
         if ctx.log.accepted > self.epoch_start {
             return Vec::new();
         }
-        let mut batches = self.markers(ctx, |producer| match committed.contains(&producer) {
-            true => Some(TxnResult::Commit),
-            false => Some(self.outcomes.get(&producer).copied().unwrap_or(TxnResult::Abort)),
+        let mut batches = self.markers(ctx, |producer| {
+            if committed.contains(&producer) {
+                Some(TxnResult::Commit)
+            } else {
+                Some(self.outcomes.get(&producer).copied().unwrap_or(TxnResult::Abort))
+            }
         });
         let next = batches.last().map_or(ctx.log.accepted, Batch::next_offset);
         batches.push(Batch::producer_reset(next, self.epoch, ctx.now.wall));

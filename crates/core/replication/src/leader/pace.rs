@@ -62,9 +62,10 @@ impl Samples {
         let counts = |one: &&Sample| waiting.is_zero() || now.since(one.opened) < lag_time_max;
         let counted = || self.0.iter().filter(counts);
         let busy = counted().map(|one| one.busy).sum::<Duration>() + waiting;
-        match busy.is_zero() {
-            true => f64::INFINITY,
-            false => counted().map(|one| one.amount as f64).sum::<f64>() / busy.as_secs_f64(),
+        if busy.is_zero() {
+            f64::INFINITY
+        } else {
+            counted().map(|one| one.amount as f64).sum::<f64>() / busy.as_secs_f64()
         }
     }
 }

@@ -52,9 +52,10 @@ impl Leader {
                     log_append_time: original.max_timestamp,
                     log_start: ctx.log.log_start,
                 };
-                let condition = match is_planted(Bug::AnswerDuplicateEarly) {
-                    true => AckCondition::Written,
-                    false => AckCondition::HighWatermark,
+                let condition = if is_planted(Bug::AnswerDuplicateEarly) {
+                    AckCondition::Written
+                } else {
+                    AckCondition::HighWatermark
                 };
                 self.waiting.insert(condition, produce.request, deadline, produced);
             }
@@ -125,9 +126,10 @@ impl Leader {
             }
             Origin::Coordinator { .. } => {
                 let is_fenced = known.is_some_and(|entry| header.producer_epoch < entry.epoch);
-                return match header.has_producer_id() && is_fenced {
-                    true => Verdict::Refuse(ErrorCode::InvalidProducerEpoch),
-                    false => Verdict::Append,
+                return if header.has_producer_id() && is_fenced {
+                    Verdict::Refuse(ErrorCode::InvalidProducerEpoch)
+                } else {
+                    Verdict::Append
                 };
             }
         };

@@ -14,9 +14,10 @@ impl Leader {
     /// The end of the records that a follower need not copy, if the bucket holds any record of this log.
     pub(super) fn tiered_end(&self, log: &LogState) -> Option<Offset> {
         let tier = self.view.tier.as_ref()?;
-        let end = match tier.is_stale {
-            true => log.local_start.into(),
-            false => tier.end.clamp(log.local_start.into(), log.written),
+        let end = if tier.is_stale {
+            log.local_start.into()
+        } else {
+            tier.end.clamp(log.local_start.into(), log.written)
         };
         (end > log.log_start.into()).then_some(end)
     }

@@ -73,9 +73,10 @@ impl Leader {
     /// How far a replica is known to hold the log, by the topic's durability.
     pub(super) fn level_of(&self, ctx: &Context<'_>, node: NodeId) -> Option<Offset> {
         let durability = self.view.settings.durability;
-        match node == ctx.me {
-            true => Some(ctx.log.counted(durability)),
-            false => self.peers.get(&node)?.durable_end(durability),
+        if node == ctx.me {
+            Some(ctx.log.counted(durability))
+        } else {
+            self.peers.get(&node)?.durable_end(durability)
         }
     }
 

@@ -73,9 +73,10 @@ impl ProducerTable {
     /// The lowest version that holds everything in the table.
     fn version(&self) -> u16 {
         let had_marker = |entry: &ProducerEntry| entry.coordinator_epoch != NO_COORDINATOR_EPOCH;
-        match self.transactions.is_empty() && !self.producers.values().any(had_marker) {
-            true => PLAIN,
-            false => WITH_TRANSACTIONS,
+        if self.transactions.is_empty() && !self.producers.values().any(had_marker) {
+            PLAIN
+        } else {
+            WITH_TRANSACTIONS
         }
     }
 

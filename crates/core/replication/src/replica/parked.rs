@@ -88,9 +88,10 @@ impl Replica {
         self.end_stale_role(now, effects);
         if subscribe.leader_epoch < self.newest_epoch || self.fault.is_some() {
             let answer = SubscribeAnswer::Refused {
-                error: match self.fault.is_some() {
-                    true => ErrorCode::KafkaStorageError,
-                    false => ErrorCode::FencedLeaderEpoch,
+                error: if self.fault.is_some() {
+                    ErrorCode::KafkaStorageError
+                } else {
+                    ErrorCode::FencedLeaderEpoch
                 },
                 leader_epoch: self.newest_epoch,
             };

@@ -51,9 +51,10 @@ impl Replica {
             self.led_epoch = LeaderEpoch::NONE;
         }
         let newest_epoch = self.newest_epoch;
-        let code = match self.fault.is_some() {
-            true => ErrorCode::KafkaStorageError,
-            false => ErrorCode::NotLeaderOrFollower,
+        let code = if self.fault.is_some() {
+            ErrorCode::KafkaStorageError
+        } else {
+            ErrorCode::NotLeaderOrFollower
         };
         let role = std::mem::replace(&mut self.role, RoleState::None);
         let mut ctx = context!(self, now, effects);

@@ -187,9 +187,10 @@ impl Cutter {
     pub fn confirm(self, current: &Layout) -> Result<Cut, Obstacle> {
         assert!(self.steps.is_empty(), "all steps have succeeded");
         let Cutter { layout, readings, .. } = self;
-        match layout == *current {
-            true => Ok(Cut { layout, readings }),
-            false => Err(Obstacle::Changed),
+        if layout == *current {
+            Ok(Cut { layout, readings })
+        } else {
+            Err(Obstacle::Changed)
         }
     }
 

@@ -216,9 +216,10 @@ impl World {
                 (None, None) => log.items.len(),
             };
             let reading = Reading {
-                leader_epoch: match self.has(Flaw::IgnoreLeaderEpoch) {
-                    true => log.office.leadership().epoch,
-                    false => LeaderEpoch(log.office.answering as i32),
+                leader_epoch: if self.has(Flaw::IgnoreLeaderEpoch) {
+                    log.office.leadership().epoch
+                } else {
+                    LeaderEpoch(log.office.answering as i32)
                 },
                 bounds: Bounds {
                     log_start: Offset(log.start as i64),

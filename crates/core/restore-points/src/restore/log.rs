@@ -97,12 +97,13 @@ impl SourceLog {
                 self.objects.push(object);
             }
         }
-        match covered >= self.bounds.end {
-            true => Ok(self),
-            false => Err(FormatError::Invalid {
+        if covered >= self.bounds.end {
+            Ok(self)
+        } else {
+            Err(FormatError::Invalid {
                 kind: "partition",
                 fault: "some offsets are in no object",
-            }),
+            })
         }
     }
 
@@ -111,9 +112,10 @@ impl SourceLog {
         let tier = &self.objects[..self.tiered];
         let stable = &tier[..tier.partition_point(|object| object.end <= self.bounds.stable_end)];
         // Only a copy that began empty may continue below the recopy offset.
-        match stable.last().is_some_and(|last| last.end >= self.recopy_offset) {
-            true => stable,
-            false => &[],
+        if stable.last().is_some_and(|last| last.end >= self.recopy_offset) {
+            stable
+        } else {
+            &[]
         }
     }
 
@@ -138,9 +140,10 @@ impl SourceLog {
         if copied > self.bounds.end || known.zip(found).is_some_and(|(known, found)| known.epoch != found.0) {
             return Err(Break::Diverged(copied));
         }
-        match self.recopy_offset > copied && stored.source_recopy_offset != Some(self.recopy_offset) {
-            true => Err(Break::MissedTombstones(copied)),
-            false => Ok(()),
+        if self.recopy_offset > copied && stored.source_recopy_offset != Some(self.recopy_offset) {
+            Err(Break::MissedTombstones(copied))
+        } else {
+            Ok(())
         }
     }
 

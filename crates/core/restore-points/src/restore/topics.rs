@@ -74,9 +74,10 @@ pub fn offline(point: &Point, is_chosen: impl Fn(&str) -> bool) -> Vec<Omission>
         let Some(time) = entry.frozen_at.filter(|_| is_chosen(topic)) else {
             continue;
         };
-        let lost = match time.is_none() {
-            true => "all its records are missing".to_owned(),
-            false => format!("its records after {} are missing", time.utc()),
+        let lost = if time.is_none() {
+            "all its records are missing".to_owned()
+        } else {
+            format!("its records after {} are missing", time.utc())
         };
         let reason = format!(
             "the partition had no leader or could not be uploaded, so {lost}, including its part of committed transactions"

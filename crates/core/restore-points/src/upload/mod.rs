@@ -199,9 +199,10 @@ impl Upload {
             (self.from, self.is_overtaken) = (log.start, true);
         }
         self.is_copying_snapshot = self.chain_end() >= self.bounds.end;
-        let start = match self.is_copying_snapshot {
-            true => self.snapshot_start(log)?,
-            false => self.merge_start(log).unwrap_or(self.chain_end()),
+        let start = if self.is_copying_snapshot {
+            self.snapshot_start(log)?
+        } else {
+            self.merge_start(log).unwrap_or(self.chain_end())
         };
         let chain = self.target();
         if chain.objects.is_empty() {
@@ -213,10 +214,12 @@ impl Upload {
     /// Adds the object for the range that [`Upload::next`] has returned. `log` MUST be from after the copy.
     pub fn copied(&mut self, object: ObjectEntry, log: &LocalLog) {
         let (from, bytes) = (self.from, object.bytes);
-        self.snapshot_budget = match self.is_copying_snapshot {
-            true => self.snapshot_budget.saturating_sub(bytes.max(1)),
-            false if self.snapshot_budget == 0 => 0,
-            false => self.snapshot_budget.saturating_add(bytes.saturating_mul(2)),
+        self.snapshot_budget = if self.is_copying_snapshot {
+            self.snapshot_budget.saturating_sub(bytes.max(1))
+        } else if self.snapshot_budget == 0 {
+            0
+        } else {
+            self.snapshot_budget.saturating_add(bytes.saturating_mul(2))
         };
         let chain = self.target();
         // A tombstone has expired during the copy.
@@ -227,9 +230,10 @@ impl Upload {
         let follows = chain
             .range()
             .map_or(object.base <= from, |range| range.end == object.base);
-        match follows {
-            true => chain.objects.push(object),
-            false => chain.objects.clear(),
+        if follows {
+            chain.objects.push(object);
+        } else {
+            chain.objects.clear();
         }
         let end = self.chain_end();
         if self.index.snapshot.range().is_some_and(|range| range.end >= end) {
@@ -249,9 +253,10 @@ impl Upload {
 
     /// Whether the index covers the cut, once [`Upload::next`] has returned `None`.
     pub fn outcome(&self) -> Result<(), Overtaken> {
-        match !self.is_overtaken && self.index.check_covers(&self.bounds).is_ok() {
-            true => Ok(()),
-            false => Err(Overtaken),
+        if !self.is_overtaken && self.index.check_covers(&self.bounds).is_ok() {
+            Ok(())
+        } else {
+            Err(Overtaken)
         }
     }
 
@@ -261,9 +266,10 @@ impl Upload {
     }
 
     fn target(&mut self) -> &mut Chain {
-        match self.is_copying_snapshot {
-            true => &mut self.index.snapshot,
-            false => &mut self.index.chain,
+        if self.is_copying_snapshot {
+            &mut self.index.snapshot
+        } else {
+            &mut self.index.chain
         }
     }
 

@@ -53,9 +53,10 @@ impl Tally {
     }
 
     fn room_in_batch(&self, settings: &Settings) -> u64 {
-        match self.is_at_waiting_limit(settings) {
-            true => 0,
-            false => UNFINISHED_MAX.saturating_sub(self.unfinished),
+        if self.is_at_waiting_limit(settings) {
+            0
+        } else {
+            UNFINISHED_MAX.saturating_sub(self.unfinished)
         }
     }
 }
@@ -78,17 +79,19 @@ impl SharePartition {
 
     /// Records from this offset on are not acquired at all.
     pub(super) fn batch_limit(&self) -> Offset {
-        match self.settings.holds_records_back() {
-            true => plus(self.tally.end, self.tally.room_in_batch(&self.settings)),
-            false => plus(self.window.start, WINDOW_MAX),
+        if self.settings.holds_records_back() {
+            plus(self.tally.end, self.tally.room_in_batch(&self.settings))
+        } else {
+            plus(self.window.start, WINDOW_MAX)
         }
     }
 
     /// How many more records may be locked. Many backoffs can end at the same time.
     pub(super) fn free_locks(&self) -> u32 {
-        match self.settings.holds_records_back() {
-            true => u64::from(self.settings.record_locks_max).saturating_sub(self.tally.locked) as u32,
-            false => u32::MAX,
+        if self.settings.holds_records_back() {
+            u64::from(self.settings.record_locks_max).saturating_sub(self.tally.locked) as u32
+        } else {
+            u32::MAX
         }
     }
 }

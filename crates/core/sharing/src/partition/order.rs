@@ -111,9 +111,10 @@ impl SharePartition {
         }
         let is_unfinished = |offsets: &Range<Offset>| self.window.first_unfinished(offsets.start) < offsets.end;
         keys.keyless.retain(is_unfinished);
-        let mut first_records = keys.settle(match is_planted(Bug::UnblockBeforeStored) {
-            true => Change(u64::MAX),
-            false => self.store.committed,
+        let mut first_records = keys.settle(if is_planted(Bug::UnblockBeforeStored) {
+            Change(u64::MAX)
+        } else {
+            self.store.committed
         });
         if is_planted(Bug::UnblockBeforeDeadLetter) {
             let spans = self.window.spans.iter();

@@ -147,9 +147,10 @@ impl SharePartition {
     pub(super) fn on_start_found(&mut self, start: Offset) {
         if self.phase == Phase::FindingStart {
             self.window.start = start.min(self.log.end).max(self.log.start);
-            let started = match is_planted(Bug::KeepStartInMemory) {
-                true => Change::default(),
-                false => self.store.change(),
+            let started = if is_planted(Bug::KeepStartInMemory) {
+                Change::default()
+            } else {
+                self.store.change()
             };
             self.phase = Phase::Active { started };
         }

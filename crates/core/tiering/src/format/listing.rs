@@ -101,9 +101,10 @@ impl ObjectEntry {
 
     /// The time from which retention counts the object's age.
     pub fn newest_time(&self) -> Timestamp {
-        match self.max_timestamp.is_none() {
-            true => self.written_at,
-            false => self.max_timestamp,
+        if self.max_timestamp.is_none() {
+            self.written_at
+        } else {
+            self.max_timestamp
         }
     }
 

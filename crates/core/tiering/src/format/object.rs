@@ -274,9 +274,10 @@ impl Block {
     /// # Errors
     /// These are not the block's bytes.
     pub fn verify(&self, bytes: &[u8]) -> Result<(), FormatError> {
-        match bytes.len() as u64 == self.size && crc32c(bytes) == self.checksum {
-            true => Ok(()),
-            false => Err(FormatError::Checksum { kind: "block" }),
+        if bytes.len() as u64 == self.size && crc32c(bytes) == self.checksum {
+            Ok(())
+        } else {
+            Err(FormatError::Checksum { kind: "block" })
         }
     }
 }

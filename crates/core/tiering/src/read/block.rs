@@ -79,9 +79,12 @@ impl Blocks {
                 taken = Some(taken.map_or(place.start, |taken| taken.start)..place.end);
             }
             // A response must not keep much more memory alive than it holds.
-            chunks.extend(taken.map(|taken| match 2 * taken.len() < block.bytes.len() {
-                true => Bytes::copy_from_slice(&block.bytes[taken]),
-                false => block.bytes.slice(taken),
+            chunks.extend(taken.map(|taken| {
+                if 2 * taken.len() < block.bytes.len() {
+                    Bytes::copy_from_slice(&block.bytes[taken])
+                } else {
+                    block.bytes.slice(taken)
+                }
             }));
             if next < block.offsets.end {
                 break;

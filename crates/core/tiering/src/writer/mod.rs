@@ -125,9 +125,10 @@ impl Writer {
 
     /// The end of the committed objects that this writer builds on, or the committed log start if that is higher.
     pub fn tiered_end(&self) -> Offset {
-        match self.replacement.is_pending {
-            true => self.pointer.log_start,
-            false => self.pointer.end,
+        if self.replacement.is_pending {
+            self.pointer.log_start
+        } else {
+            self.pointer.end
         }
     }
 

@@ -178,9 +178,10 @@ impl Writer {
             return false;
         };
         // A timestamp in the future must not keep a segment local for ever.
-        let age = match first.newest_time.is_none() || first.newest_time > self.now.wall {
-            true => self.waited_ms(from),
-            false => self.now.wall.0 - first.newest_time.0,
+        let age = if first.newest_time.is_none() || first.newest_time > self.now.wall {
+            self.waited_ms(from)
+        } else {
+            self.now.wall.0 - first.newest_time.0
         };
         let is_old = rules.lag_ms.is_some_and(|lag| age >= lag);
         let later_bytes = || later.iter().map(|span| span.bytes).sum::<u64>();
@@ -238,11 +239,12 @@ impl Writer {
         let previous = self.uploads.pending.back().map(|upload| &upload.entry);
         let previous = previous.or_else(|| listed?.listing.objects.last());
         let overlaps = previous.is_some_and(|previous| built.base < previous.end);
-        match built.base <= next && next < built.end && !overlaps {
-            true => Ok(()),
-            false => Err(format!(
+        if built.base <= next && next < built.end && !overlaps {
+            Ok(())
+        } else {
+            Err(format!(
                 "the leader's log has no batch that begins at the tiered end, {next}"
-            )),
+            ))
         }
     }
 

@@ -79,9 +79,10 @@ impl InternalTopics {
         let is_reported = image
             .node_defaults(self.node)
             .is_some_and(|own| own.replication.is_some());
-        let replication_factor = match is_reported {
-            true => -1,
-            false => i32::try_from(wanted.min(available).max(1)).unwrap_or(1),
+        let replication_factor = if is_reported {
+            -1
+        } else {
+            i32::try_from(wanted.min(available).max(1)).unwrap_or(1)
         };
         self.create(CreatableTopic {
             name: name.to_owned(),

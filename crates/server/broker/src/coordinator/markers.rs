@@ -170,9 +170,10 @@ async fn write_to_renamed(
 
 async fn write_at(inner: &Inner, leader: NodeId, order: &Order, partitions: &[TopicPartition]) -> Vec<ErrorCode> {
     let (marker, generation) = (order.marker, order.generation);
-    match leader == inner.node {
-        true => write(inner, marker, generation, partitions).await,
-        false => inner.peers.write_markers(leader, marker, generation, partitions).await,
+    if leader == inner.node {
+        write(inner, marker, generation, partitions).await
+    } else {
+        inner.peers.write_markers(leader, marker, generation, partitions).await
     }
 }
 
@@ -216,9 +217,10 @@ pub(super) async fn write(
     let image = inner.published.image();
     let offsets = image.topic_by_name(OFFSETS_TOPIC).map(|topic| topic.id);
     let written = partitions.iter().map(|&partition| async move {
-        match Some(partition.topic) == offsets {
-            true => end_in_groups(inner, (marker, generation), partition.partition).await,
-            false => append(inner, marker, generation, partition).await,
+        if Some(partition.topic) == offsets {
+            end_in_groups(inner, (marker, generation), partition.partition).await
+        } else {
+            append(inner, marker, generation, partition).await
         }
     });
     join_all(written).await

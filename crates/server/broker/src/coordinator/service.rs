@@ -29,12 +29,13 @@ impl PeerService {
     fn inner(&self, meant: i32) -> Result<&Inner, Status> {
         let started = self.0.get();
         let inner = &started.ok_or_else(|| Status::unavailable("the broker is starting"))?.0;
-        match inner.node.0 == meant {
-            true => Ok(inner),
-            false => Err(Status::failed_precondition(format!(
+        if inner.node.0 == meant {
+            Ok(inner)
+        } else {
+            Err(Status::failed_precondition(format!(
                 "this is node {}, not {meant}",
                 inner.node
-            ))),
+            )))
         }
     }
 }

@@ -256,17 +256,19 @@ impl<K: Kind> Served<'_, K> {
             self.next_call += 1;
             self.open.insert(id, answer);
             self.inner.metrics.calls.add(1);
-            let decided = match is_read_only {
-                true => self.core.call_read_only(self.source.at(), id, call),
-                false => self.core.call(self.source.at(), id, call),
+            let decided = if is_read_only {
+                self.core.call_read_only(self.source.at(), id, call)
+            } else {
+                self.core.call(self.source.at(), id, call)
             };
             match decided {
                 Ok(changes) => self.kind.observe(&changes),
                 Err(error) => tracing::info!(%error, "a request produced a record that cannot be written"),
             }
-            next = match self.core.round_is_full() {
-                true => None,
-                false => self.asks.try_recv().ok(),
+            next = if self.core.round_is_full() {
+                None
+            } else {
+                self.asks.try_recv().ok()
             };
         }
         self.end_round().await

@@ -119,9 +119,10 @@ pub(super) async fn ask(inner: &Inner, question: &Question) -> Result<(), ErrorC
 
 async fn ask_once(inner: &Inner, question: &Question) -> Result<(), ErrorCode> {
     let coordinator = leader_of(&inner.published.image(), TRANSACTIONS_TOPIC, &question.id)?;
-    match coordinator == inner.node {
-        true => ask_here(inner, question).await,
-        false => inner.peers.verify(coordinator, question).await,
+    if coordinator == inner.node {
+        ask_here(inner, question).await
+    } else {
+        inner.peers.verify(coordinator, question).await
     }
 }
 

@@ -216,9 +216,10 @@ pub async fn dial_kafka(
     };
     let introduced = timeout(CONNECT_TIMEOUT + INTRODUCTION_MAX, introduced).await;
     let (stream, reason) = introduced.map_err(|_| LinkError::Silent(node))?.map_err(failed)?;
-    match reason.is_empty() {
-        true => Ok(Box::new(stream)),
-        false => Err(LinkError::Refused { node, reason }),
+    if reason.is_empty() {
+        Ok(Box::new(stream))
+    } else {
+        Err(LinkError::Refused { node, reason })
     }
 }
 

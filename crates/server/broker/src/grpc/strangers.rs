@@ -52,9 +52,10 @@ impl Admission {
 
     /// `None` if there are too many already.
     pub fn take(&self, address: IpAddr) -> Option<ConnectionPermit> {
-        match self.nodes.has(address) {
-            true => self.at_nodes.take(address),
-            false => self.elsewhere.take(address),
+        if self.nodes.has(address) {
+            self.at_nodes.take(address)
+        } else {
+            self.elsewhere.take(address)
         }
     }
 }

@@ -361,9 +361,10 @@ async fn only_nodes_ask_a_broker_on_behalf_of_others() {
         };
         let early = ask().await;
         front_end.set(Arc::new(Tells));
-        let (early_expected, expected) = match is_served {
-            true => ("this node doesn't serve clients yet", format!("{alice:?}")),
-            false => ("grpc_tls", "grpc_tls".to_owned()),
+        let (early_expected, expected) = if is_served {
+            ("this node doesn't serve clients yet", format!("{alice:?}"))
+        } else {
+            ("grpc_tls", "grpc_tls".to_owned())
         };
         assert!(early.contains(early_expected), "{mode:?}: {early}");
         let told = ask().await;

@@ -49,9 +49,10 @@ impl Partitions {
 
     /// The level of the emptiest directory. The receiver is notified whenever any directory changes its level or fails.
     pub fn disk_level(&self) -> watch::Receiver<Level> {
-        match self.shared.has_several_directories() {
-            true => self.shared.level.subscribe(),
-            false => self.shared.directories[0].space.watch(),
+        if self.shared.has_several_directories() {
+            self.shared.level.subscribe()
+        } else {
+            self.shared.directories[0].space.watch()
         }
     }
 

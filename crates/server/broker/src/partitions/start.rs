@@ -253,9 +253,10 @@ fn recover(
     directory.data.checkpoints.write()?;
     let mut assigned = shared.hosting.assigned.lock();
     check_working(directory)?;
-    let recovered = match shared.has_several_directories() {
-        true => recovery.finish_in(directory.id, &logs, &mut assigned.roster)?,
-        false => recovery.finish(&logs, &mut assigned.roster)?,
+    let recovered = if shared.has_several_directories() {
+        recovery.finish_in(directory.id, &logs, &mut assigned.roster)?
+    } else {
+        recovery.finish(&logs, &mut assigned.roster)?
     };
     for (partition, opened) in logs {
         let id = partition.id;

@@ -69,9 +69,10 @@ impl Partitions {
                 close(shared, &directory);
             }
         }
-        match shared.working().all(|directory| self.is_closed_cleanly(directory.id)) {
-            true => Stopped::Clean,
-            false => Stopped::Unclean,
+        if shared.working().all(|directory| self.is_closed_cleanly(directory.id)) {
+            Stopped::Clean
+        } else {
+            Stopped::Unclean
         }
     }
 

@@ -217,9 +217,10 @@ pub fn from_answer(message: &SubscriptionAnswer, leader: NodeId) -> Result<Event
         Answer::OutOfRange(range) => SubscribeAnswer::OutOfRange {
             log_start: LogStartOffset(range.log_start_offset),
             // A peer of an older version sends no producer state.
-            producers: match range.producers.is_empty() {
-                true => ProducerTable::new(Offset(range.log_start_offset)),
-                false => ProducerTable::decode(&range.producers).map_err(MessageError::Producers)?,
+            producers: if range.producers.is_empty() {
+                ProducerTable::new(Offset(range.log_start_offset))
+            } else {
+                ProducerTable::decode(&range.producers).map_err(MessageError::Producers)?
             },
         },
         Answer::Tiered(tiered) => SubscribeAnswer::Tiered(Box::new(from_tiered(tiered)?)),

@@ -127,10 +127,13 @@ async fn carry(
         .unless_silent(SILENCE_MAX, follow(channel.clone(), sending))
         .await;
     let response = opening.map_err(|_| LinkError::Silent)?;
-    let response = response.map_err(|status| match status.source().is_some() {
-        // The connection ended without an answer. So it does if the leader refuses this node's certificate.
-        true => failed(status.into()),
-        false => LinkError::Open(Box::new(status)),
+    let response = response.map_err(|status| {
+        if status.source().is_some() {
+            // The connection ended without an answer. So it does if the leader refuses this node's certificate.
+            failed(status.into())
+        } else {
+            LinkError::Open(Box::new(status))
+        }
     });
     let (mut body, mut decoder) = (response?, Decoder::default());
     link.stream_opened();

@@ -85,9 +85,10 @@ impl Encoder {
             parts::head(partition).encode_raw(&mut self.copied);
             for records in &partition.records {
                 self.begin_field(field::PARTITION_RECORDS, records.len());
-                match records.len() >= SHARED_BYTES_MIN {
-                    true => self.chunks.extend([self.copied.split().freeze(), records.clone()]),
-                    false => self.copied.extend_from_slice(records),
+                if records.len() >= SHARED_BYTES_MIN {
+                    self.chunks.extend([self.copied.split().freeze(), records.clone()])
+                } else {
+                    self.copied.extend_from_slice(records)
                 }
             }
         }
@@ -126,9 +127,10 @@ impl Decoder {
         let Some(length) = self.length.take_if(|length| *length <= self.received.bytes) else {
             return Ok(None);
         };
-        let message = match self.received.chunk().len() >= length {
-            true => LeaderMessage::decode(self.received.copy_to_bytes(length)),
-            false => LeaderMessage::decode((&mut self.received).take(length)),
+        let message = if self.received.chunk().len() >= length {
+            LeaderMessage::decode(self.received.copy_to_bytes(length))
+        } else {
+            LeaderMessage::decode((&mut self.received).take(length))
         };
         message.map(Some).map_err(|error| Status::internal(error.to_string()))
     }

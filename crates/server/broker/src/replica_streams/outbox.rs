@@ -223,9 +223,10 @@ impl Queue for ToFollower {
 
     fn next(&mut self, now: Instant) -> Result<LeaderMessage, Instant> {
         use leader_message::Message;
-        self.high_watermarks_due = match self.high_watermarks.is_empty() {
-            true => None,
-            false => Some(self.high_watermarks_due.unwrap_or(now + HIGH_WATERMARK_WAIT_MAX)),
+        self.high_watermarks_due = if self.high_watermarks.is_empty() {
+            None
+        } else {
+            Some(self.high_watermarks_due.unwrap_or(now + HIGH_WATERMARK_WAIT_MAX))
         };
         let message = if let Some(opened) = self.opened.take() {
             Message::Opened(opened)
@@ -334,9 +335,10 @@ impl Queue for ToLeader {
 
 /// A heartbeat if one is due, else when it will be.
 fn heartbeat(last_sent: Instant, now: Instant) -> Result<Heartbeat, Instant> {
-    match now.saturating_duration_since(last_sent) >= HEARTBEAT_INTERVAL {
-        true => Ok(Heartbeat {}),
-        false => Err(last_sent + HEARTBEAT_INTERVAL),
+    if now.saturating_duration_since(last_sent) >= HEARTBEAT_INTERVAL {
+        Ok(Heartbeat {})
+    } else {
+        Err(last_sent + HEARTBEAT_INTERVAL)
     }
 }
 

@@ -80,9 +80,10 @@ impl Splitter {
     /// The next message, from the partition whose turn it is.
     pub fn next(&mut self, now: Instant) -> Option<leader_message::Message> {
         let mut turn = self.turns.pop_front()?;
-        let message = turn.next(match self.fast_until.is_some_and(|until| now < until) {
-            true => REPLICA_FRAME_BYTES_MAX as usize,
-            false => MESSAGE_BYTES,
+        let message = turn.next(if self.fast_until.is_some_and(|until| now < until) {
+            REPLICA_FRAME_BYTES_MAX as usize
+        } else {
+            MESSAGE_BYTES
         });
         self.measure(now, message.as_ref().map_or(0, size_in));
         if !turn.batches.is_empty() {
@@ -109,10 +110,7 @@ impl Turn {
             let partitions = vec![batches];
             return Some(leader_message::Message::Batches(Batches { partitions }));
         }
-        let part_bytes = match self.is_begun {
-            true => PART_BYTES,
-            false => FIRST_PART_BYTES,
-        };
+        let part_bytes = if self.is_begun { PART_BYTES } else { FIRST_PART_BYTES };
         let records = cut(&mut batches.records, part_bytes);
         let part = PartitionBatches {
             records,

@@ -156,9 +156,10 @@ impl Space {
         let available = found.available.saturating_sub(reserve.missing());
         let level = self.config.marks.on(found.capacity).level(self.level(), available);
         // The reserve must be there before appends begin again. If this fails, the next check tries again.
-        let allocated = match level < Level::ReadOnly {
-            true => reserve.allocate(),
-            false => Ok(()),
+        let allocated = if level < Level::ReadOnly {
+            reserve.allocate()
+        } else {
+            Ok(())
         };
         self.capacity.store(found.capacity, Ordering::Relaxed);
         self.available.store(available, Ordering::Relaxed);

@@ -166,9 +166,10 @@ impl Tier {
     async fn verify(&self) -> Result<Uuid, TierError> {
         let image = self.image().ok_or(TierError::NoReplica)?;
         let (generation, root) = describe(&image)?;
-        let claim = match generation.claim.is_empty() {
-            true => self.claim(generation.id).await?,
-            false => generation.claim.clone(),
+        let claim = if generation.claim.is_empty() {
+            self.claim(generation.id).await?
+        } else {
+            generation.claim.clone()
         };
         let bucket = &self.0.bucket;
         if !self.exists(&claim).await? {

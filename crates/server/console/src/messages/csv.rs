@@ -32,9 +32,10 @@ pub fn cell(text: &str) -> String {
         follows_separator = matches!(character, ';' | '\n' | '\r') || (follows_separator && character == '"');
         safe.push(character);
     }
-    match safe.contains(['"', ',', ';', '\t', '\n', '\r']) || safe.starts_with(' ') || safe.ends_with(' ') {
-        true => format!("\"{}\"", safe.replace('"', "\"\"")),
-        false => safe,
+    if safe.contains(['"', ',', ';', '\t', '\n', '\r']) || safe.starts_with(' ') || safe.ends_with(' ') {
+        format!("\"{}\"", safe.replace('"', "\"\""))
+    } else {
+        safe
     }
 }
 

@@ -214,9 +214,10 @@ impl Search {
     pub async fn run(mut self) -> Result<Out, Stop> {
         let is_file = self.limit.is_none();
         while self.limit.is_none_or(|limit| self.progress.matched < limit as u64) {
-            let records_left = match is_file {
-                true => i64::MAX,
-                false => i64::try_from(RECORDS_MAX.saturating_sub(self.progress.scanned)).unwrap_or(0),
+            let records_left = if is_file {
+                i64::MAX
+            } else {
+                i64::try_from(RECORDS_MAX.saturating_sub(self.progress.scanned)).unwrap_or(0)
             };
             match self.merge.next(records_left) {
                 Next::Show(found) => {
@@ -251,9 +252,10 @@ impl Search {
 
     /// Writes what comes before the first message.
     async fn begin(&mut self) -> Result<(), Stop> {
-        match std::mem::replace(&mut self.has_head, true) {
-            true => Ok(()),
-            false => self.out.write(&self.looker.head()).await,
+        if std::mem::replace(&mut self.has_head, true) {
+            Ok(())
+        } else {
+            self.out.write(&self.looker.head()).await
         }
     }
 

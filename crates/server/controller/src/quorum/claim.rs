@@ -88,9 +88,12 @@ impl Recalled {
 pub fn suffices(membership: &Membership, own: RaftId, heard: &BTreeSet<RaftId>) -> bool {
     let configs = membership.get_joint_config();
     let members = heard.iter().filter(|id| **id != 0).count();
-    let is_enough = |voters: &BTreeSet<RaftId>| match voters.contains(&own) {
-        true => voters.intersection(heard).filter(|id| **id != own).count() + 1 > voters.len() / 2,
-        false => members >= voters.len() / 2,
+    let is_enough = |voters: &BTreeSet<RaftId>| {
+        if voters.contains(&own) {
+            voters.intersection(heard).filter(|id| **id != own).count() + 1 > voters.len() / 2
+        } else {
+            members >= voters.len() / 2
+        }
     };
     let has_vote = configs.iter().any(|voters| voters.contains(&own));
     (has_vote || members > 0) && configs.iter().all(is_enough)

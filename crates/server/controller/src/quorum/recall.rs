@@ -236,9 +236,10 @@ async fn ask(node: &Node, addresses: &BTreeMap<NodeId, String>, age: StoreAge) -
             .into_inner();
         let recalled = Recalled::from_wire(&reply).ok()?;
         #[cfg(test)]
-        let recalled = match crate::test_simulation::is_planted(crate::test_simulation::Planted::OldCopyTakesPart) {
-            true => Recalled::default(),
-            false => recalled,
+        let recalled = if crate::test_simulation::is_planted(crate::test_simulation::Planted::OldCopyTakesPart) {
+            Recalled::default()
+        } else {
+            recalled
         };
         (reply.node_id == id.0).then_some(Answer {
             raft_id: reply.raft_id,

@@ -119,9 +119,10 @@ impl ControllerClient {
         requests
             .try_send(request)
             .map_err(|error| Failure::Next(error.to_string()))?;
-        let status = |status: tonic::Status| match refuses(status.code()) {
-            true => Failure::Final(SessionError::Stranger(status.message().to_owned())),
-            false => {
+        let status = |status: tonic::Status| {
+            if refuses(status.code()) {
+                Failure::Final(SessionError::Stranger(status.message().to_owned()))
+            } else {
                 self.not_active(node);
                 Failure::Next(status.to_string())
             }

@@ -52,13 +52,14 @@ pub async fn members_change(node: &Node, change: VoterChange) -> Result<(), Vote
 fn check_origin(node: &Node, caller: Option<NodeId>, claimed: i32, hops: u32) -> Result<(), Status> {
     match caller {
         Some(sender) if hops > 0 && sender != NodeId(claimed) => {
-            match node.running().is_some_and(|running| running.has_member(sender)) {
-                true => Ok(()),
+            if node.running().is_some_and(|running| running.has_member(sender)) {
+                Ok(())
+            } else {
                 // Not for ever: after a start this node does not know the members yet. A final refusal would end the
                 // process of the node that the call is from.
-                false => Err(Status::unavailable(format!(
+                Err(Status::unavailable(format!(
                     "node {sender} forwarded a request, but is not a known member of the quorum"
-                ))),
+                )))
             }
         }
         _ => check_sender(caller, NodeId(claimed)),

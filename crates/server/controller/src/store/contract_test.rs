@@ -115,9 +115,10 @@ impl Twin {
     }
 
     fn entry(&mut self, index: u64) -> Entry {
-        let size = match self.random.random_range(0..100) < self.large {
-            true => self.random.random_range(0..200_000),
-            false => self.random.random_range(0..500),
+        let size = if self.random.random_range(0..100) < self.large {
+            self.random.random_range(0..200_000)
+        } else {
+            self.random.random_range(0..500)
         };
         let leader_id = LeaderId::new(self.term, 1);
         let bytes = Bytes::from(vec![self.random.random(); size]);
@@ -136,9 +137,10 @@ impl Twin {
         // A truncation removes entries from the end, and a long append adds them at the end, in steps.
         let in_part = (acknowledged..begun).any(|before| {
             let (old, new) = (&self.states[before], &self.states[before + 1]);
-            let (longer, shorter) = match self.truncations[before + 1] {
-                true => (old, new),
-                false => (new, old),
+            let (longer, shorter) = if self.truncations[before + 1] {
+                (old, new)
+            } else {
+                (new, old)
             };
             let same = |state: &Held| (state.vote, state.purged) == (found.vote, found.purged);
             same(old)
@@ -280,9 +282,10 @@ fn crash_the_model(seed: u64, planted: Option<Planted>) -> Result<(), String> {
     });
     test_simulation::crash(folder.path(), Loss::Some);
     let found = paused().block_on(reopened(folder.path()))?;
-    match Twin::new(seed).allows(&found, acknowledged, begun) {
-        true => Ok(()),
-        false => Err(format!("acknowledged {acknowledged} of {begun}, found {found:?}")),
+    if Twin::new(seed).allows(&found, acknowledged, begun) {
+        Ok(())
+    } else {
+        Err(format!("acknowledged {acknowledged} of {begun}, found {found:?}"))
     }
 }
 

@@ -62,9 +62,10 @@ impl Failure {
     }
 
     fn of_content(error: &dyn Error, codec: &CodecError) -> Failure {
-        match codec.is_damage() {
-            true => Failure::Damaged(chain(error)),
-            false => Failure::of_later_version(error),
+        if codec.is_damage() {
+            Failure::Damaged(chain(error))
+        } else {
+            Failure::of_later_version(error)
         }
     }
 

@@ -272,9 +272,10 @@ impl Progress {
         if opener.computed > COMPUTING_MAX {
             return Some(Stuck::Circle);
         }
-        self.idle = match threads.iter().all(|thread| thread.call == FUTEX) {
-            true => self.idle + 1,
-            false => 0,
+        self.idle = if threads.iter().all(|thread| thread.call == FUTEX) {
+            self.idle + 1
+        } else {
+            0
         };
         if self.idle < LOOKS_IDLE {
             return None;

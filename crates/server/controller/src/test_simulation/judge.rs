@@ -94,9 +94,10 @@ impl Judge {
 
     fn applied_one(&mut self, id: NodeId, index: u64, term: u64, batch: Bytes) -> Result<(), String> {
         if let Some(first) = self.entries.get(&index) {
-            return match *first == (term, batch) {
-                true => Ok(()),
-                false => Err(format!("{id} applied another entry {index} than another controller")),
+            return if *first == (term, batch) {
+                Ok(())
+            } else {
+                Err(format!("{id} applied another entry {index} than another controller"))
             };
         }
         let due = self.entries.last_key_value().map_or(1, |(last, _)| last + 1);
@@ -123,11 +124,12 @@ impl Judge {
             part.encode_to_vec().hash(&mut hasher);
         }
         let number = hasher.finish();
-        match *self.images.entry(index).or_insert(number) == number {
-            true => Ok(()),
-            false => Err(format!(
+        if *self.images.entry(index).or_insert(number) == number {
+            Ok(())
+        } else {
+            Err(format!(
                 "{id} has another image at entry {index} than another controller"
-            )),
+            ))
         }
     }
 

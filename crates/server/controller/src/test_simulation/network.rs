@@ -71,9 +71,10 @@ impl Connection {
     }
 
     fn check(&self) -> io::Result<()> {
-        match resets(self.ends.0.ip(), self.ends.1.ip()) == self.resets {
-            true => Ok(()),
-            false => Err(io::ErrorKind::ConnectionReset.into()),
+        if resets(self.ends.0.ip(), self.ends.1.ip()) == self.resets {
+            Ok(())
+        } else {
+            Err(io::ErrorKind::ConnectionReset.into())
         }
     }
 }

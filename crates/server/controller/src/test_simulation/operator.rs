@@ -24,16 +24,18 @@ const DOWNTIME_MS: u64 = 10 * HEALING_MS;
 
 fn draw_change(nodes: &[NodeId], voters: &[NodeId]) -> VoterChange {
     let is_mistake = || below(10) == 0;
-    let node_id = match is_mistake() {
-        true => NodeId(99),
-        false => nodes[below(nodes.len() as u64) as usize],
+    let node_id = if is_mistake() {
+        NodeId(99)
+    } else {
+        nodes[below(nodes.len() as u64) as usize]
     };
     VoterChange {
         node_id,
         store_id: is_mistake().then(|| Uuid::from_u128(number())),
-        action: match voters.contains(&node_id) == is_mistake() {
-            true => VoterAction::Add,
-            false => VoterAction::Remove,
+        action: if voters.contains(&node_id) == is_mistake() {
+            VoterAction::Add
+        } else {
+            VoterAction::Remove
         },
     }
 }

@@ -84,9 +84,10 @@ impl Plan {
             while at_ms < turmoil_ms {
                 let for_ms = if below(3) == 0 { below(200) } else { 200 + below(2_500) };
                 let any = || NodeId(1 + below(nodes) as i32);
-                let fault = match of_network {
-                    true => of_the_network(nodes, any),
-                    false => of_a_process(any),
+                let fault = if of_network {
+                    of_the_network(nodes, any)
+                } else {
+                    of_a_process(any)
                 };
                 faults.push(Planned { at_ms, for_ms, fault });
                 at_ms += for_ms + 50 + below(800);

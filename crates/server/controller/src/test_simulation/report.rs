@@ -110,9 +110,10 @@ impl Watchdog {
     }
 
     pub fn check(&self) -> Result<(), String> {
-        match self.begin.elapsed() > SEED_TIME_MAX {
-            true => Err(format!("the run took longer than {SEED_TIME_MAX:?} of real time")),
-            false => Ok(()),
+        if self.begin.elapsed() > SEED_TIME_MAX {
+            Err(format!("the run took longer than {SEED_TIME_MAX:?} of real time"))
+        } else {
+            Ok(())
         }
     }
 }

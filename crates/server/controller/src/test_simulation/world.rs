@@ -193,11 +193,11 @@ impl World {
                 stopping: self.stopping.clone(),
             };
             let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
-            match number <= CLIENTS {
-                true => self.sim.host(format!("c{number}"), move || client.clone().run()),
-                false => self
-                    .sim
-                    .host("operator", move || client.clone().operate(nodes.clone(), voters_min)),
+            if number <= CLIENTS {
+                self.sim.host(format!("c{number}"), move || client.clone().run())
+            } else {
+                self.sim
+                    .host("operator", move || client.clone().operate(nodes.clone(), voters_min))
             }
         }
     }

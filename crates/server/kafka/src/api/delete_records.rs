@@ -91,9 +91,10 @@ fn delete(
     }
     let mut replicas = state.iter().flat_map(|state| &state.replicas);
     let has_live_follower = replicas.any(|&replica| replica != own && image.is_alive(replica));
-    let timeout = match has_live_follower {
-        true => timeout,
-        false => timeout.max(LEADER_SYNC_WAIT),
+    let timeout = if has_live_follower {
+        timeout
+    } else {
+        timeout.max(LEADER_SYNC_WAIT)
     };
     client.records().delete_records(Deletion {
         partition,

@@ -124,9 +124,10 @@ fn check_rename(client: &Client, [old, new]: [&str; 2]) -> Result<(), RequestErr
     if access.permits(Operation::Read, Resource::Topic(new)) {
         access.check(Operation::Read, Resource::Topic(old))?;
     }
-    let no_rule = match settings.everyone_if_no_rule {
-        true => Verdict::Allowed,
-        false => Verdict::Denied,
+    let no_rule = if settings.everyone_if_no_rule {
+        Verdict::Allowed
+    } else {
+        Verdict::Denied
     };
     let Some((principal, operation)) = image.access().gained_by_rename([old, new], no_rule) else {
         return Ok(());

@@ -217,9 +217,10 @@ async fn carry_out(client: &Client, asked: &UpdateFeaturesRequest<'_>, version: 
 
 fn upgrade_type(update: &FeatureUpdateKey<'_>, version: i16) -> Result<UpgradeType, RequestError> {
     if version < TYPES_FROM {
-        return Ok(match update.allow_downgrade {
-            true => UpgradeType::SafeDowngrade,
-            false => UpgradeType::Upgrade,
+        return Ok(if update.allow_downgrade {
+            UpgradeType::SafeDowngrade
+        } else {
+            UpgradeType::Upgrade
         });
     }
     match update.upgrade_type {

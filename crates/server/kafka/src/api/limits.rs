@@ -46,18 +46,20 @@ const FILTER_BYTES_MAX: usize = 1024;
 /// Lookups compare the topic's name for each partition, so the partitions of an overlong name count several times.
 pub(super) fn check_partitions<'a>(topics: impl Iterator<Item = (&'a str, usize)>) -> Result<(), RequestError> {
     let weights = topics.map(|(name, count)| count.saturating_mul(name.len().div_ceil(TOPIC_NAME_BYTES_MAX).max(1)));
-    match weights.fold(0, usize::saturating_add) > ELEMENTS_MAX {
-        true => Err(RequestError::TooManyPartitions),
-        false => Ok(()),
+    if weights.fold(0, usize::saturating_add) > ELEMENTS_MAX {
+        Err(RequestError::TooManyPartitions)
+    } else {
+        Ok(())
     }
 }
 
 /// The distinct names of a state or type filter.
 pub(super) fn filter_names(names: &[&str]) -> Result<Vec<String>, ErrorCode> {
     let names = distinct(names);
-    match names.iter().map(|name| name.len()).sum::<usize>() > FILTER_BYTES_MAX {
-        true => Err(ErrorCode::InvalidRequest),
-        false => Ok(names.into_iter().map(str::to_owned).collect()),
+    if names.iter().map(|name| name.len()).sum::<usize>() > FILTER_BYTES_MAX {
+        Err(ErrorCode::InvalidRequest)
+    } else {
+        Ok(names.into_iter().map(str::to_owned).collect())
     }
 }
 

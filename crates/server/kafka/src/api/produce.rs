@@ -79,9 +79,10 @@ pub(crate) async fn start(client: Arc<Client>, mut request: Request) -> Result<S
         timeout: Duration::from_millis(u64::try_from(produce.timeout_ms).unwrap_or(0)),
         transaction: produce.transactional_id.map(|id| Transaction {
             transactional_id: id.into(),
-            generation: match request.version >= SECOND_GENERATION_FROM {
-                true => Generation::Second,
-                false => Generation::First,
+            generation: if request.version >= SECOND_GENERATION_FROM {
+                Generation::Second
+            } else {
+                Generation::First
             },
         }),
         refused: refused_as_a_whole(&produce, &access),
@@ -328,9 +329,10 @@ fn checked(rules: &Rules, internal: bool, records: Option<&Bytes>) -> Result<(By
 /// The leader stamps a batch in place if nothing else refers to its buffer. A batch that makes up most of the request
 /// inherits the request's buffer. Any other batch is copied, so that caching it does not keep the whole request in memory.
 fn unshared(records: &Bytes, body_bytes: usize) -> Bytes {
-    match records.len() >= body_bytes / 4 * 3 {
-        true => records.clone(),
-        false => Bytes::copy_from_slice(records),
+    if records.len() >= body_bytes / 4 * 3 {
+        records.clone()
+    } else {
+        Bytes::copy_from_slice(records)
     }
 }
 

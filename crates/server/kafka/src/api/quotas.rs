@@ -165,9 +165,10 @@ async fn submit(
         });
     }
     let reply = controller::submit(client, alteration(asked), TIMEOUT).await?;
-    match reply.results.len() == asked.entries.len() {
-        true => Ok(reply.results),
-        false => Err(controller::wrong_reply()),
+    if reply.results.len() == asked.entries.len() {
+        Ok(reply.results)
+    } else {
+        Err(controller::wrong_reply())
     }
 }
 

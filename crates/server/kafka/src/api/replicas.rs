@@ -125,13 +125,12 @@ pub(crate) async fn alter_directories(client: &Client, request: &Request) -> Ans
             entries.push((topic, checked.collect::<Vec<_>>()));
         }
     }
-    let codes = match own.len() > 1 && image.has_storage() && !targets.is_empty() {
-        true => submit(client, &image, &targets).await,
-        false => {
-            let node = client.local_node().node_id();
-            let code = |(&key, &id)| (key, check_in_place(&image, (node, own.len()), key, id).code());
-            targets.iter().map(code).collect()
-        }
+    let codes = if own.len() > 1 && image.has_storage() && !targets.is_empty() {
+        submit(client, &image, &targets).await
+    } else {
+        let node = client.local_node().node_id();
+        let code = |(&key, &id)| (key, check_in_place(&image, (node, own.len()), key, id).code());
+        targets.iter().map(code).collect()
     };
     let results = entries.into_iter().map(|(topic, checked)| {
         let result =

@@ -167,12 +167,13 @@ async fn take_token(client: &Client, message: &[u8]) -> Result<Result<Said, Refu
     let session_max = client.listener.security.session_max;
     let lifetime = session_max.map_or(token.rest, |max| max.min(token.rest));
     let is_same = first.acting_as.is_empty() || first.acting_as == token.user;
-    match is_same && client.session.open(&token.user, mechanism, Some(lifetime)).is_ok() {
-        true => Ok(Ok(Said {
+    if is_same && client.session.open(&token.user, mechanism, Some(lifetime)).is_ok() {
+        Ok(Ok(Said {
             message: Vec::new(),
             lifetime: Some(lifetime),
-        })),
-        false => Ok(Err(refuse(client, mechanism, &token.user, SaslError::OtherUser).await)),
+        }))
+    } else {
+        Ok(Err(refuse(client, mechanism, &token.user, SaslError::OtherUser).await))
     }
 }
 
@@ -230,9 +231,10 @@ async fn check_password(client: &Client, message: &[u8]) -> (String, Result<Vec<
             passwords.is_right(client.peer.ip(), &user, stored, password).await
         }
     };
-    let outcome = match is_right {
-        true => Ok(Vec::new()),
-        false => Err(SaslError::Refused),
+    let outcome = if is_right {
+        Ok(Vec::new())
+    } else {
+        Err(SaslError::Refused)
     };
     (user, outcome)
 }

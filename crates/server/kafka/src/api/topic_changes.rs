@@ -50,9 +50,10 @@ pub(crate) async fn create(client: &Client, request: &Request) -> Answer {
         refused.extend(permitted.err().map(|code| (topic.name, code.into())));
         permitted.is_ok()
     });
-    let reply = match asked.topics.is_empty() && !refused.is_empty() {
-        true => Ok(requests::CreateTopicsReply::default()),
-        false => controller::submit_within(client, creation(&asked), asked.timeout_ms).await,
+    let reply = if asked.topics.is_empty() && !refused.is_empty() {
+        Ok(requests::CreateTopicsReply::default())
+    } else {
+        controller::submit_within(client, creation(&asked), asked.timeout_ms).await
     };
     let mut topics: Vec<_> = match &reply {
         Ok(reply) => reply.topics.iter().map(|topic| created(topic, &access)).collect(),
@@ -250,9 +251,10 @@ fn check_deletion<'a>(image: &'a Image, access: &Access<'_>, topic: Named<'a>) -
     let found = topic.find(image);
     let Some(name) = topic.name.or(found.map(|found| &*found.name)) else {
         // The controller may know the id already, so it is asked only for those who may delete any topic.
-        return match access.permits(Operation::Delete, Resource::Cluster) {
-            true => Ok(()),
-            false => Err((topic, ErrorCode::UnknownTopicId)),
+        return if access.permits(Operation::Delete, Resource::Cluster) {
+            Ok(())
+        } else {
+            Err((topic, ErrorCode::UnknownTopicId))
         };
     };
     let permitted = access.check_either(
@@ -345,9 +347,10 @@ pub(crate) async fn add_partitions(client: &Client, request: &Request) -> Answer
         error_code,
         error_message: message(text),
     };
-    let reply = match asked.topics.is_empty() && !refused.is_empty() {
-        true => Ok(requests::CreatePartitionsReply::default()),
-        false => controller::submit_within(client, new_partitions(client, &asked), asked.timeout_ms).await,
+    let reply = if asked.topics.is_empty() && !refused.is_empty() {
+        Ok(requests::CreatePartitionsReply::default())
+    } else {
+        controller::submit_within(client, new_partitions(client, &asked), asked.timeout_ms).await
     };
     let mut results: Vec<_> = match &reply {
         Ok(reply) => {

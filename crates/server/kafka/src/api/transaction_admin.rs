@@ -94,14 +94,16 @@ async fn write_marker<'a>(client: &Client, asked: &'a WritableTxnMarker<'_>) -> 
     let marker = Marker {
         producer: producer(asked.producer_id, asked.producer_epoch),
         coordinator_epoch: asked.coordinator_epoch,
-        outcome: match asked.transaction_result {
-            true => Outcome::Commit,
-            false => Outcome::Abort,
+        outcome: if asked.transaction_result {
+            Outcome::Commit
+        } else {
+            Outcome::Abort
         },
     };
-    let generation = match asked.transaction_version >= SECOND_GENERATION {
-        true => Generation::Second,
-        false => Generation::First,
+    let generation = if asked.transaction_version >= SECOND_GENERATION {
+        Generation::Second
+    } else {
+        Generation::First
     };
     let image = client.image();
     let (mut codes, mut named, mut partitions) = (Codes::new(), Vec::new(), Vec::<TopicPartition>::new());

@@ -115,9 +115,10 @@ async fn commit_known(
     let offsets = TransactionalOffsets {
         transactional_id: asked.transactional_id.to_owned(),
         producer: producer(asked.producer_id, asked.producer_epoch),
-        generation: match version >= ADDS_FROM {
-            true => Generation::Second,
-            false => Generation::First,
+        generation: if version >= ADDS_FROM {
+            Generation::Second
+        } else {
+            Generation::First
         },
         offsets: CommitOffsets {
             group: asked.group_id.to_owned(),

@@ -120,23 +120,25 @@ async fn add_one(client: &Client, version: i16, asked: &AddPartitionsToTxnTransa
         asked.transactional_id.to_owned(),
         producer(asked.producer_id, asked.producer_epoch),
     );
-    let call = match asked.verify_only {
-        true => Call::Verify(Verify {
+    let call = if asked.verify_only {
+        Call::Verify(Verify {
             id,
             producer,
             partitions,
-        }),
-        false => Call::AddPartitions(AddPartitions {
+        })
+    } else {
+        Call::AddPartitions(AddPartitions {
             id,
             producer,
             partitions,
-            generation: match version >= BATCHES_FROM {
-                true => Generation::Second,
-                false => Generation::First,
+            generation: if version >= BATCHES_FROM {
+                Generation::Second
+            } else {
+                Generation::First
             },
             version,
             connection: Some(client.connection.0),
-        }),
+        })
     };
     let code = match client.transactions().coordinate_transaction(call).await {
         Ok(Reply::Verify(answers)) => return by_topic(answers),
@@ -167,11 +169,12 @@ fn refused(client: &Client, version: i16, asked: &AddPartitionsToTxnTransaction<
     let mut any_refused = false;
     let mut results = Vec::new();
     for topic in &asked.topics {
-        let found = match is_client {
-            true => TopicKey::Name(topic.name).find(&image, &access, Operation::Write),
-            false => image
+        let found = if is_client {
+            TopicKey::Name(topic.name).find(&image, &access, Operation::Write)
+        } else {
+            image
                 .topic_by_name(topic.name)
-                .ok_or(ErrorCode::UnknownTopicOrPartition),
+                .ok_or(ErrorCode::UnknownTopicOrPartition)
         };
         // A topic that is being sealed may be added: the client may have learned of the promotion before this broker.
         let found = found.and_then(|found| match image.mirrored_topic(found.id) {

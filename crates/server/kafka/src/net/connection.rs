@@ -92,9 +92,10 @@ pub(crate) struct Connection {
 impl Connection {
     pub fn new(stream: Transport, client: Arc<Client>) -> Self {
         let shared = &client.shared;
-        let (login_until, frame_bytes_max, budget) = match client.session.is_open() {
-            true => (None, shared.settings.request_bytes_max, &shared.budget),
-            false => (Some(Instant::now() + LOGIN_MAX), LOGIN_BYTES_MAX, &shared.login_budget),
+        let (login_until, frame_bytes_max, budget) = if client.session.is_open() {
+            (None, shared.settings.request_bytes_max, &shared.budget)
+        } else {
+            (Some(Instant::now() + LOGIN_MAX), LOGIN_BYTES_MAX, &shared.login_budget)
         };
         let reader = FrameReader::new(budget.clone(), frame_bytes_max);
         Self {
@@ -196,9 +197,10 @@ impl Connection {
     fn filled(&mut self) -> Result<(), Closed> {
         self.last_active = Instant::now();
         let is_late = self.login_until.is_some_and(|until| until <= self.last_active);
-        match is_late && self.in_flight.is_empty() {
-            true => Err(Closed::NotLoggedIn),
-            false => Ok(()),
+        if is_late && self.in_flight.is_empty() {
+            Err(Closed::NotLoggedIn)
+        } else {
+            Ok(())
         }
     }
 

@@ -88,9 +88,10 @@ impl FrameReader {
         }
         self.buffer.advance(LENGTH_BYTES);
         let bytes = self.buffer.split_to(length);
-        let bytes = match self.keeps_too_much(length) {
-            true => Bytes::copy_from_slice(&bytes),
-            false => bytes.freeze(),
+        let bytes = if self.keeps_too_much(length) {
+            Bytes::copy_from_slice(&bytes)
+        } else {
+            bytes.freeze()
         };
         self.last_frame_bytes = length;
         self.peak_frame_bytes = length.max(self.peak_frame_bytes / 8 * 7);

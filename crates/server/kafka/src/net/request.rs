@@ -228,9 +228,10 @@ impl Request {
         if entries > self.entries_max {
             return Err(RequestError::TooManyEntries { entries });
         }
-        match self.entry_memory.try_reserve(entries) {
-            true => Ok(message),
-            false => Err(RequestError::NeedsMemory { entries }),
+        if self.entry_memory.try_reserve(entries) {
+            Ok(message)
+        } else {
+            Err(RequestError::NeedsMemory { entries })
         }
     }
 

@@ -81,9 +81,10 @@ impl TokenKeys {
     pub async fn watch(self: Arc<Self>) {
         let interval = self.settings.refresh_interval;
         loop {
-            let wait = match self.refresh().await {
-                true => interval,
-                false => interval.min(RETRY),
+            let wait = if self.refresh().await {
+                interval
+            } else {
+                interval.min(RETRY)
             };
             tokio::time::sleep(wait).await;
         }

@@ -102,9 +102,10 @@ impl Limiter {
             kind: limit.kind,
             rate_bits: limit.rate.to_bits(),
         };
-        match self.buckets.len() < BUCKETS_MAX || self.buckets.contains_key(&own) {
-            true => own,
-            false => Key { owner: None, ..own },
+        if self.buckets.len() < BUCKETS_MAX || self.buckets.contains_key(&own) {
+            own
+        } else {
+            Key { owner: None, ..own }
         }
     }
 }

@@ -102,9 +102,10 @@ async fn partitions_are_added_together_or_not_at_all() {
             id: "tx".to_owned(),
             producer: PRODUCER,
             partitions: Partitions::from([("t".to_owned(), BTreeSet::from([0, 1]))]),
-            generation: match version >= 4 {
-                true => transactions::Generation::Second,
-                false => transactions::Generation::First,
+            generation: if version >= 4 {
+                transactions::Generation::Second
+            } else {
+                transactions::Generation::First
             },
             version,
             connection: Some(0),

@@ -81,9 +81,10 @@ impl Remote {
             None => self.connect(node).await?,
         };
         let answers = round.send(&connection).await?;
-        let cluster = match answers.unverified.is_empty() {
-            true => Cluster::default(),
-            false => connection.metadata(&answers.unverified).await?,
+        let cluster = if answers.unverified.is_empty() {
+            Cluster::default()
+        } else {
+            connection.metadata(&answers.unverified).await?
         };
         Ok(Exchanged {
             connection,
@@ -115,16 +116,18 @@ impl Remote {
     fn verified(&self, cluster: Cluster) -> Result<Cluster, RemoteError> {
         let found = cluster.cluster_id.clone().unwrap_or_default();
         let expected = self.link.source_cluster_id.clone();
-        match found == expected {
-            true => Ok(cluster),
-            false => Err(RemoteError::OtherCluster { found, expected }),
+        if found == expected {
+            Ok(cluster)
+        } else {
+            Err(RemoteError::OtherCluster { found, expected })
         }
     }
 }
 
 fn address(Broker { host, port, .. }: &Broker) -> String {
-    match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
     }
 }

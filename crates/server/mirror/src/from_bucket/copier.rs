@@ -177,9 +177,10 @@ impl Copier {
             skipped: (has_begun && self.end < log.bounds.log_start).then(skip),
             ..self.empty_report()
         };
-        match report == self.empty_report() {
-            true => Ok(()),
-            false => self.report(report).await,
+        if report == self.empty_report() {
+            Ok(())
+        } else {
+            self.report(report).await
         }
     }
 
@@ -319,9 +320,10 @@ impl Copier {
 
     async fn position(&self) -> Result<MirrorPosition, Stop> {
         let position = self.shared.writer.port.position(self.id.key).await?;
-        match position.leader_epoch == self.id.leader_epoch {
-            true => Ok(position),
-            false => Err(Stop::Local(ErrorCode::FencedLeaderEpoch.into())),
+        if position.leader_epoch == self.id.leader_epoch {
+            Ok(position)
+        } else {
+            Err(Stop::Local(ErrorCode::FencedLeaderEpoch.into()))
         }
     }
 

@@ -168,12 +168,15 @@ impl Task {
             .point()
             .map(|point| wall_clock().0.saturating_sub(point.name.time.0));
         let age = Duration::from_millis(age.map_or(0, |ms| ms.try_into().unwrap_or(0)));
-        let pause = match age.is_zero() {
-            _ if !self.promoting.is_empty() => PROMOTION_SYNC_PAUSE,
-            _ if self.link.restores() => RETRY_PAUSE * 2,
+        let pause = if !self.promoting.is_empty() {
+            PROMOTION_SYNC_PAUSE
+        } else if self.link.restores() {
+            RETRY_PAUSE * 2
+        } else if age.is_zero() {
             // Without restore points, the link looks often only while it is new.
-            true => (self.started.elapsed() / PAUSE_FACTOR).clamp(RETRY_PAUSE, SYNC_PAUSE_MAX),
-            false => (age / PAUSE_FACTOR).clamp(RETRY_PAUSE, SYNC_PAUSE_MAX),
+            (self.started.elapsed() / PAUSE_FACTOR).clamp(RETRY_PAUSE, SYNC_PAUSE_MAX)
+        } else {
+            (age / PAUSE_FACTOR).clamp(RETRY_PAUSE, SYNC_PAUSE_MAX)
         };
         self.sync_at = Instant::now() + pause.max(began.elapsed() * PAUSE_FACTOR);
         Ok(())

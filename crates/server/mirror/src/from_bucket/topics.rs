@@ -53,9 +53,10 @@ impl Task {
                         replication_factor: replication_factor.try_into().unwrap_or(0),
                         ..NewMirrorTopic::default()
                     };
-                    match settings.get(REMOTE_STORAGE_ENABLE).is_some_and(|value| value == "true") && inherits(&link) {
-                        true => omitted.extend(self.create_tiered(catalog, topic, settings, new).await?),
-                        false => plain.push(new),
+                    if settings.get(REMOTE_STORAGE_ENABLE).is_some_and(|value| value == "true") && inherits(&link) {
+                        omitted.extend(self.create_tiered(catalog, topic, settings, new).await?)
+                    } else {
+                        plain.push(new)
                     }
                 }
                 _ => {}

@@ -103,9 +103,10 @@ impl Peer {
             link.source_cluster_id.clone(),
             cluster.cluster_id.clone().unwrap_or_default(),
         );
-        match expected == found {
-            true => Ok(cluster),
-            false => Err(Error::OtherCluster { expected, found }),
+        if expected == found {
+            Ok(cluster)
+        } else {
+            Err(Error::OtherCluster { expected, found })
         }
     }
 

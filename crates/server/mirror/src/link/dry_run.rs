@@ -123,11 +123,12 @@ async fn find_groups(
     let share = &names.share;
     let all: Vec<String> = names.consumer.union(share).cloned().collect();
     let reads = stream::iter(all).map(|name| async move {
-        let count = match share.contains(&name) {
-            true => groups::read_share(source, &name, topics).await.map(|found| found.len()),
-            false => groups::read(source, &name, topics, Pass::Periodic)
+        let count = if share.contains(&name) {
+            groups::read_share(source, &name, topics).await.map(|found| found.len())
+        } else {
+            groups::read(source, &name, topics, Pass::Periodic)
                 .await
-                .map(|found| found.len()),
+                .map(|found| found.len())
         };
         (count, name)
     });
@@ -206,11 +207,10 @@ fn with_sizes(
             sum.checked_add(*sizes.get(&TopicPartition::new(name.clone(), partition.id.0))?)
         });
         if let Some(settings) = settings.get(&**name).filter(|settings| is_tiered(settings)) {
-            let reason = match will_tier(settings, image) {
-                true => "the size is unknown because the source uses tiered storage; the copy will be tiered too",
-                false => {
-                    "the size is unknown because the source uses tiered storage; all records will be on local disks"
-                }
+            let reason = if will_tier(settings, image) {
+                "the size is unknown because the source uses tiered storage; the copy will be tiered too"
+            } else {
+                "the size is unknown because the source uses tiered storage; all records will be on local disks"
             };
             omitted.push(Kind::Topic.warn(&**name, reason));
             bytes = None;

@@ -97,9 +97,10 @@ impl Groups {
         let (known, share) = (&self.known, &names.share);
         let all: Vec<String> = names.consumer.union(share).cloned().collect();
         let copies = stream::iter(all).map(|name| async move {
-            let copied = match share.contains(&name) {
-                true => scope.check_share_group(&name).await,
-                false => scope.copy(&name, known.get(&name)).await,
+            let copied = if share.contains(&name) {
+                scope.check_share_group(&name).await
+            } else {
+                scope.copy(&name, known.get(&name)).await
             };
             (
                 copied.or_else(|error| uncopied(&name, error).map(Copied::omitting)),
@@ -199,12 +200,13 @@ impl Scope<'_> {
             Err(error) if error.is_lasting() => BTreeSet::new(),
             ours => ours?,
         };
-        Ok(Copied::omitting(match theirs.is_subset(&ours) {
-            true => Kind::Group.omit(
+        Ok(Copied::omitting(if theirs.is_subset(&ours) {
+            Kind::Group.omit(
                 group,
                 "share groups are not copied; this one has its own start offsets here",
-            ),
-            false => Kind::Group.missing(group, SHARE_GROUP),
+            )
+        } else {
+            Kind::Group.missing(group, SHARE_GROUP)
         }))
     }
 }
@@ -261,9 +263,10 @@ pub(super) async fn list(peer: &Peer, cluster: &Cluster, names: &mut Names) -> R
                 .read::<ListGroupsRequest<'_>>()
                 .map_err(|error| peer.failed(error))?;
             for group in &response.groups {
-                match group.group_type.eq_ignore_ascii_case("share") {
-                    true => names.share.insert(group.group_id.to_owned()),
-                    false => names.consumer.insert(group.group_id.to_owned()),
+                if group.group_type.eq_ignore_ascii_case("share") {
+                    names.share.insert(group.group_id.to_owned())
+                } else {
+                    names.consumer.insert(group.group_id.to_owned())
                 };
             }
             match code_of(response.error_code) {

@@ -228,11 +228,12 @@ impl Mirrors for Links {
                 Ok(cluster) => cluster,
                 Err(error) => return Err(unusable(link, &explained(link, error).await)),
             };
-            match self.is_this_cluster(&cluster).await {
-                true => Err(invalid(
+            if self.is_this_cluster(&cluster).await {
+                Err(invalid(
                     "The source is this cluster. A cluster cannot mirror itself.".to_owned(),
-                )),
-                false => Ok(cluster.cluster_id.unwrap_or_default()),
+                ))
+            } else {
+                Ok(cluster.cluster_id.unwrap_or_default())
             }
         })
     }
@@ -288,9 +289,10 @@ async fn explained(link: &Link, error: Error) -> Error {
 }
 
 fn unusable(link: &Link, error: &Error) -> RequestError {
-    let hint = match link.config_path.is_empty() && crate::source::is_about_security(error) {
-        true => "; name a client properties file with --from-config",
-        false => "",
+    let hint = if link.config_path.is_empty() && crate::source::is_about_security(error) {
+        "; name a client properties file with --from-config"
+    } else {
+        ""
     };
     invalid(format!(
         "The source at {} cannot be read: {}{hint}",

@@ -63,9 +63,10 @@ pub(super) async fn observe(round: &Round, names: &[String]) -> Result<Vec<Obser
             source_end: ends.get(&key)?,
             source_stable: stable.get(&key)?,
             hidden_transaction: hidden.get(&key).copied().flatten(),
-            epoch_end: match epochs.contains_key(&key) {
-                true => epoch_end(&cluster, &epoch_ends, &key)?,
-                false => None,
+            epoch_end: if epochs.contains_key(&key) {
+                epoch_end(&cluster, &epoch_ends, &key)?
+            } else {
+                None
             },
             topic: key.topic,
             partition: key.partition,

@@ -61,9 +61,10 @@ impl Side {
     async fn status_when(&self, is_reached: impl Fn(&Mirror) -> bool) -> Mirror {
         eventually(async || {
             let status = self.admin.mirror_status(LINK).await.unwrap();
-            match !status.topics.is_empty() && is_reached(&status) {
-                true => Ok(status),
-                false => Err(status),
+            if !status.topics.is_empty() && is_reached(&status) {
+                Ok(status)
+            } else {
+                Err(status)
             }
         })
         .await

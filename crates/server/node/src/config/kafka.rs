@@ -152,15 +152,14 @@ impl Loaded {
             let Some((setting, (value, origin))) = load::declared(key).zip(self.given.get(key)) else {
                 continue;
             };
-            lines.push(match setting.is_secret() {
-                true => format!("# {key} is secret and not shown: copy it from {origin}"),
-                false => {
-                    let plain = value
-                        .parse::<toml::Value>()
-                        .ok()
-                        .filter(|_| matches!((setting.kind)(), "integer" | "boolean"));
-                    format!("{key} = {}  # {origin}", plain.unwrap_or_else(|| value.as_str().into()))
-                }
+            lines.push(if setting.is_secret() {
+                format!("# {key} is secret and not shown: copy it from {origin}")
+            } else {
+                let plain = value
+                    .parse::<toml::Value>()
+                    .ok()
+                    .filter(|_| matches!((setting.kind)(), "integer" | "boolean"));
+                format!("{key} = {}  # {origin}", plain.unwrap_or_else(|| value.as_str().into()))
             });
         }
         lines.join("\n")
@@ -187,15 +186,19 @@ fn unknown_names(names: &[String], file: &KafkaFile) -> Result<Option<String>, C
                     .chars()
                     .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "._-".contains(c)));
         let is_variable = name.starts_with("KAFKA_") || file.variables.contains_key(name);
-        let suggestion = similar.map(|known| match is_variable {
-            true => format!("did you mean KAFKA_{}?", known.replace('.', "_").to_ascii_uppercase()),
-            false => format!("did you mean {known}?"),
+        let suggestion = similar.map(|known| {
+            if is_variable {
+                format!("did you mean KAFKA_{}?", known.replace('.', "_").to_ascii_uppercase())
+            } else {
+                format!("did you mean {known}?")
+            }
         });
         let remarks: Vec<_> = file.place_of(name).into_iter().chain(suggestion).collect();
         let name = if is_name { name } else { "a malformed name" };
-        match remarks.is_empty() {
-            true => name.to_owned(),
-            false => format!("{name} ({})", remarks.join("; ")),
+        if remarks.is_empty() {
+            name.to_owned()
+        } else {
+            format!("{name} ({})", remarks.join("; "))
         }
     };
     let shown: Vec<_> = names.iter().map(show).collect();

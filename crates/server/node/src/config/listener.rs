@@ -91,9 +91,10 @@ impl NodeConfig {
     /// The key from which a listener gets its value of `key`.
     pub(super) fn key_for(&self, listener: &Listener, key: &'static str) -> String {
         let stem = stem(&listener.name);
-        match self.listener_overrides.contains_key(&(stem.clone(), key)) {
-            true => format!("{PREFIX}{stem}_{key}"),
-            false => key.to_owned(),
+        if self.listener_overrides.contains_key(&(stem.clone(), key)) {
+            format!("{PREFIX}{stem}_{key}")
+        } else {
+            key.to_owned()
         }
     }
 
@@ -148,9 +149,10 @@ impl NodeConfig {
                 value: (!setting.is_secret()).then(|| text.reveal().to_owned()),
                 // A value that differs from its default is reported as configured.
                 default: setting.is_secret().then(String::new),
-                kind: match setting.is_secret() {
-                    true => SettingKind::Password,
-                    false => SettingKind::String,
+                kind: if setting.is_secret() {
+                    SettingKind::Password
+                } else {
+                    SettingKind::String
                 },
                 documentation: format!("The value of {key} on the listener {}.", listener.name),
             })

@@ -30,9 +30,10 @@ impl NodeConfig {
 
     /// A node that is only a controller never uses a bucket, and needs no credentials.
     pub(crate) fn broker_buckets(&self) -> Result<Buckets, OpenError> {
-        match self.has_role(super::Role::Broker) {
-            true => self.buckets(),
-            false => Ok(Buckets::default()),
+        if self.has_role(super::Role::Broker) {
+            self.buckets()
+        } else {
+            Ok(Buckets::default())
         }
     }
 

@@ -273,8 +273,9 @@ fn unavailable(reason: &str) -> RegistryError {
 /// An error of the client, with its causes.
 fn failed(retriable: bool, error: &dyn Error) -> RegistryError {
     let reason = klamm_types::chain(error);
-    match retriable {
-        true => RegistryError::Unavailable { reason },
-        false => RegistryError::Unusable { reason },
+    if retriable {
+        RegistryError::Unavailable { reason }
+    } else {
+        RegistryError::Unusable { reason }
     }
 }

@@ -140,20 +140,22 @@ impl Call {
     }
 
     pub fn check_read(&self, subject: &str) -> Result<(), RegistryError> {
-        match self.permits.may_read(subject) {
-            true => Ok(()),
-            false => Err(RegistryError::Forbidden {
+        if self.permits.may_read(subject) {
+            Ok(())
+        } else {
+            Err(RegistryError::Forbidden {
                 what: format!("read the subject '{subject}'"),
-            }),
+            })
         }
     }
 
     pub fn check_write(&self, subject: &str) -> Result<(), RegistryError> {
-        match self.permits.may_write(subject) {
-            true => Ok(()),
-            false => Err(RegistryError::Forbidden {
+        if self.permits.may_write(subject) {
+            Ok(())
+        } else {
+            Err(RegistryError::Forbidden {
                 what: format!("change the subject '{subject}'"),
-            }),
+            })
         }
     }
 

@@ -34,9 +34,10 @@ pub async fn list(call: Call) -> Answer {
         .subjects(&prefix, filter)
         .filter(|subject| call.permits.may_read(subject));
     let versions = subjects.flat_map(|subject| {
-        let skipped = match latest {
-            true => state.versions(subject, filter).count().saturating_sub(1),
-            false => 0,
+        let skipped = if latest {
+            state.versions(subject, filter).count().saturating_sub(1)
+        } else {
+            0
         };
         state.versions(subject, filter).skip(skipped)
     });

@@ -77,9 +77,10 @@ pub async fn test(call: Call, Json(wanted): Json<Wanted>) -> Answer {
         Err(error @ RegistryError::InvalidSchema { .. }) if call.flag("verbose") => vec![error.to_string()],
         compared => compared?,
     };
-    answer(match call.flag("verbose") {
-        true => json!({"is_compatible": reasons.is_empty(), "messages": reasons}),
-        false => json!({"is_compatible": reasons.is_empty()}),
+    answer(if call.flag("verbose") {
+        json!({"is_compatible": reasons.is_empty(), "messages": reasons})
+    } else {
+        json!({"is_compatible": reasons.is_empty()})
     })
 }
 

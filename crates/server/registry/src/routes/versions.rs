@@ -22,9 +22,12 @@ pub async fn list(call: Call) -> Answer {
         return Err(RegistryError::SubjectNotFound { subject });
     }
     let versions = state.versions(&subject, if negative { Filter::WithDeleted } else { filter });
-    let number = |found: Found| match negative && found.version.deleted {
-        true => -found.number,
-        false => found.number,
+    let number = |found: Found| {
+        if negative && found.version.deleted {
+            -found.number
+        } else {
+            found.number
+        }
     };
     answer(call.page(versions.map(number)))
 }

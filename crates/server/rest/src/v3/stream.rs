@@ -104,9 +104,10 @@ async fn send_all(mut writer: Writer, mut input: Input, pending: &mpsc::Sender<P
             tokio::task::yield_now().await;
         }
     }
-    match is_empty {
-        true => Err(Error::new(BAD_REQUEST, "the request contains no record")),
-        false => Ok(()),
+    if is_empty {
+        Err(Error::new(BAD_REQUEST, "the request contains no record"))
+    } else {
+        Ok(())
     }
 }
 
@@ -176,12 +177,13 @@ impl Input {
     }
 
     fn check_login(&self) -> Result<(), Error> {
-        match self.call.caller.is_revoked() {
-            true => Err(Error::new(
+        if self.call.caller.is_revoked() {
+            Err(Error::new(
                 NOT_AUTHENTICATED,
                 "the user was deleted, or its password has changed",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }

@@ -48,9 +48,10 @@ impl Judge<'_> {
         }
         if attributes.is_control() {
             // A follower needs the producer reset however long it was away.
-            return match attributes.is_transactional() && !batch.header().is_producer_reset() {
-                true => self.judge_marker(batch),
-                false => Ok(Left::Batch(batch.clone())),
+            return if attributes.is_transactional() && !batch.header().is_producer_reset() {
+                self.judge_marker(batch)
+            } else {
+                Ok(Left::Batch(batch.clone()))
             };
         }
         let left = self.judge_records(batch)?;

@@ -34,9 +34,10 @@ pub(super) enum Last {
 impl Last {
     /// `None` if the batch has no producer.
     pub fn of(header: &BatchHeader) -> Option<Last> {
-        let last = match header.attributes.is_control() {
-            true => Last::Marker,
-            false => Last::Batch,
+        let last = if header.attributes.is_control() {
+            Last::Marker
+        } else {
+            Last::Batch
         };
         header.has_producer_id().then(|| last(header.producer_id))
     }

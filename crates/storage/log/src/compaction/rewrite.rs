@@ -272,9 +272,10 @@ impl SegmentWriter {
     fn write(&mut self, batch: &Batch) -> Result<(), DiskError> {
         self.segment.note(batch.header(), self.config.index_interval_bytes);
         self.waiting.extend_from_slice(batch.bytes());
-        match self.waiting.len() >= CHUNK_BYTES {
-            true => self.write_waiting(),
-            false => Ok(()),
+        if self.waiting.len() >= CHUNK_BYTES {
+            self.write_waiting()
+        } else {
+            Ok(())
         }
     }
 

@@ -266,12 +266,13 @@ fn index(position: u64) -> io::Result<usize> {
 impl SimFile {
     /// Returns the file's id if the machine has not restarted since the file was opened.
     fn alive(&self) -> io::Result<NodeId> {
-        match self.disk.state.lock().boot == self.boot {
-            true => Ok(self.id),
-            false => Err(io::Error::other(format!(
+        if self.disk.state.lock().boot == self.boot {
+            Ok(self.id)
+        } else {
+            Err(io::Error::other(format!(
                 "{} was opened before the machine restarted",
                 self.path.display()
-            ))),
+            )))
         }
     }
 

@@ -161,9 +161,10 @@ pub(super) fn parts(header: RoundHeader, round: &[u8]) -> impl Iterator<Item = P
             partition: PartitionId(u32_at(round, at + 16)?.cast_signed()),
         };
         let size = u32_at(round, at + 20)? as usize;
-        let (header_size, before) = match header.has_before {
-            true => (PART_HEADER, LeaderEpoch(u32_at(round, at + 24)?.cast_signed())),
-            false => (FIRST_PART_HEADER, LeaderEpoch::NONE),
+        let (header_size, before) = if header.has_before {
+            (PART_HEADER, LeaderEpoch(u32_at(round, at + 24)?.cast_signed()))
+        } else {
+            (FIRST_PART_HEADER, LeaderEpoch::NONE)
         };
         let begin = at + header_size;
         at = begin + size;

@@ -250,17 +250,19 @@ impl Journal {
 
     /// Like [`Journal::owing`], but only once for each half.
     pub fn take_owing(&mut self) -> Vec<TopicPartition> {
-        match std::mem::replace(&mut self.is_owing_told, true) {
-            true => Vec::new(),
-            false => self.owing().collect(),
+        if std::mem::replace(&mut self.is_owing_told, true) {
+            Vec::new()
+        } else {
+            self.owing().collect()
         }
     }
 
     /// Some or all segments of a partition have been synced.
     pub fn segments_synced(&mut self, partition: TopicPartition, log: &Log) {
-        match log.flushed_offset() >= log.log_end_offset() {
-            true => self.forget(partition),
-            false => self.synced(partition, log.flushed_offset()),
+        if log.flushed_offset() >= log.log_end_offset() {
+            self.forget(partition)
+        } else {
+            self.synced(partition, log.flushed_offset())
         }
     }
 

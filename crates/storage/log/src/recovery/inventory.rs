@@ -109,23 +109,26 @@ impl Opening {
     }
 
     pub(super) fn recopy_offset(&self, found: &Inventory, compacted_to: Offset) -> Result<RecopyOffset, DiskError> {
-        match found.has_recopy_offset {
-            true => RecopyOffset::load(&*self.disk, &self.dir, compacted_to),
-            false => Ok(RecopyOffset::without_file(compacted_to)),
+        if found.has_recopy_offset {
+            RecopyOffset::load(&*self.disk, &self.dir, compacted_to)
+        } else {
+            Ok(RecopyOffset::without_file(compacted_to))
         }
     }
 
     pub(super) fn tiered_epochs(&self, found: &Inventory) -> Result<Option<TieredEpochs>, DiskError> {
-        match found.has_tiered_epochs {
-            true => TieredEpochs::load(&*self.disk, &self.dir).map(Some),
-            false => Ok(None),
+        if found.has_tiered_epochs {
+            TieredEpochs::load(&*self.disk, &self.dir).map(Some)
+        } else {
+            Ok(None)
         }
     }
 
     pub(super) fn compacted_offset(&self, found: &Inventory) -> Result<Offset, DiskError> {
-        match found.has_compacted_offset {
-            true => Ok(progress::load(&*self.disk, &self.dir, &self.segments)?.unwrap_or(Offset(0))),
-            false => Ok(Offset(0)),
+        if found.has_compacted_offset {
+            Ok(progress::load(&*self.disk, &self.dir, &self.segments)?.unwrap_or(Offset(0)))
+        } else {
+            Ok(Offset(0))
         }
     }
 }

@@ -284,9 +284,10 @@ impl Rewrite {
         }
         self.bytes += batch.size();
         self.waiting.push(batch);
-        match self.bytes >= WRITE_BYTES {
-            true => self.write(),
-            false => Ok(()),
+        if self.bytes >= WRITE_BYTES {
+            self.write()
+        } else {
+            Ok(())
         }
     }
 

@@ -318,9 +318,10 @@ impl World {
             Ok(Some(retired)) => {
                 self.start = retired.log_start_offset.0;
                 self.history.retain(|batch| batch.base_offset().0 >= self.start);
-                match self.machine.below(2) == 0 || retired.remove.run(&mut || ()).is_ok() {
-                    true => Step::Done,
-                    false => Step::Dead,
+                if self.machine.below(2) == 0 || retired.remove.run(&mut || ()).is_ok() {
+                    Step::Done
+                } else {
+                    Step::Dead
                 }
             }
             Err(ChangeError::Disk(error)) if error.is_full() && log.failure().is_none() => Step::Done,

@@ -57,9 +57,10 @@ impl Reader<'_> {
     /// The replica's pointer does not reach its local start yet.
     pub fn search(self, partition: TopicPartition, target: SearchTarget) -> Result<Search, ReadFailure> {
         let offsets = Offset::from(self.replica.log_start())..self.local_start();
-        let tier = match offsets.is_empty() {
-            true => None,
-            false => Some((self.source(partition, Offset(offsets.end.0 - 1))?, offsets)),
+        let tier = if offsets.is_empty() {
+            None
+        } else {
+            Some((self.source(partition, Offset(offsets.end.0 - 1))?, offsets))
         };
         let local = match target {
             SearchTarget::AtOrAfter(target) => self.log.offset_for_timestamp(target),

@@ -78,15 +78,17 @@ impl Reader<'_> {
     /// The log cannot be read.
     pub fn share_fetch(self, query: &ShareQuery, budget: Budget) -> Result<ShareRead, ReadFailure> {
         let Range { start, end } = query.offsets;
-        let (records_max, bytes_max) = match query.key_order {
-            true => (WINDOW_MAX, OPENED_BYTES_MAX),
-            false => (query.records_max, budget.bytes),
+        let (records_max, bytes_max) = if query.key_order {
+            (WINDOW_MAX, OPENED_BYTES_MAX)
+        } else {
+            (query.records_max, budget.bytes)
         };
         let records = end.0.abs_diff(start.0).min(records_max.into()) as usize;
         let bytes = query.sizes.map_or(READ_BYTES_DEFAULT, |sizes| sizes.of_read(records));
-        let isolation = match query.read_committed {
-            true => Isolation::ReadCommitted,
-            false => Isolation::ReadUncommitted,
+        let isolation = if query.read_committed {
+            Isolation::ReadCommitted
+        } else {
+            Isolation::ReadUncommitted
         };
         let from = start.max(self.replica.log_start().into());
         let bytes = bytes.min(bytes_max);

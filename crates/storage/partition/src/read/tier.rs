@@ -27,9 +27,10 @@ impl Reader<'_> {
     /// offset, because the log may lack the tombstones for records that another replica has uploaded.
     fn local_from(self) -> Offset {
         let start = self.local_start();
-        match start > self.replica.log_start().into() && self.replica.continues_tier() {
-            true => start.max(self.replica.recopy_offset()),
-            false => start,
+        if start > self.replica.log_start().into() && self.replica.continues_tier() {
+            start.max(self.replica.recopy_offset())
+        } else {
+            start
         }
     }
 

@@ -148,9 +148,10 @@ impl<C: Caller> Fetch<C> {
             .fetch_add(change, Ordering::Relaxed)
             .wrapping_add(change);
         let may_wait = now < terms.deadline && !terms.is_over.load(Ordering::Relaxed);
-        match may_wait && !is_urgent && found < terms.min_bytes && !terms.memory.must_not_wait() {
-            true => Next::Wait,
-            false => Next::Reply,
+        if may_wait && !is_urgent && found < terms.min_bytes && !terms.memory.must_not_wait() {
+            Next::Wait
+        } else {
+            Next::Reply
         }
     }
 

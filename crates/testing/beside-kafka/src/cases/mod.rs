@@ -99,9 +99,10 @@ pub enum Suite {
 impl Suite {
     /// The suite of the cases whose names begin with this text.
     pub fn of(case: &str) -> Suite {
-        match case.contains(storage::MARK) {
-            true => Suite::Storage,
-            false => Suite::Plain,
+        if case.contains(storage::MARK) {
+            Suite::Storage
+        } else {
+            Suite::Plain
         }
     }
 }

@@ -21,9 +21,10 @@ impl World {
             return;
         }
         // Now and then, a backup is copying the log.
-        match self.storage_rng.per_mille(50) {
-            true => holds.hold(0, &[own.named.id]),
-            false => holds.release_all(0),
+        if self.storage_rng.per_mille(50) {
+            holds.hold(0, &[own.named.id]);
+        } else {
+            holds.release_all(0);
         }
         // Without drift, so that it is known when a tombstone may go.
         let now = Now {

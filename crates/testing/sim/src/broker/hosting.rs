@@ -133,9 +133,10 @@ impl World {
         };
         let logs: Vec<_> = scan.partitions.into_iter().map(open).collect();
         let (host, directory) = (&mut process.host, self.brokers[broker].drives[drive].directory);
-        let recovered = match has_several {
-            true => recovery.finish_in(directory, &logs, &mut host.roster)?,
-            false => recovery.finish(&logs, &mut host.roster)?,
+        let recovered = if has_several {
+            recovery.finish_in(directory, &logs, &mut host.roster)?
+        } else {
+            recovery.finish(&logs, &mut host.roster)?
         };
         let replicas = recovered.report.replicas.into_iter();
         host.recovered.extend(replicas.map(|replica| (drive, replica)));
@@ -206,9 +207,10 @@ impl World {
     /// Gives the broker's newest image to its roster, and carries out the orders.
     pub(super) fn apply_image(&mut self, broker: usize, process: &mut Process) {
         let image = Arc::new(self.brokers[broker].image.clone());
-        let source = match std::mem::take(&mut process.host.has_new_snapshot) || self.rng.per_mille(100) {
-            true => ImageSource::Snapshot,
-            false => ImageSource::Records,
+        let source = if std::mem::take(&mut process.host.has_new_snapshot) || self.rng.per_mille(100) {
+            ImageSource::Snapshot
+        } else {
+            ImageSource::Records
         };
         let changes = process.host.roster.apply(&image, source);
         if let Some(rates) = changes.rates {
@@ -407,10 +409,12 @@ impl World {
         let assigned = self.brokers[broker].assigned_drive(&self.controller, partition);
         let has_lost_copy =
             disposal == Disposal::Stray && assigned.is_some_and(|drive| self.brokers[broker].drives[drive].has_failed);
-        let kept = match successor == Some(drive) {
-            true => Err(core_orderings("a new replica already uses the directory")),
-            false if retiring.is_spare || has_lost_copy => Ok(()),
-            false => self.checks().check_other_copies(replica_id),
+        let kept = if successor == Some(drive) {
+            Err(core_orderings("a new replica already uses the directory"))
+        } else if retiring.is_spare || has_lost_copy {
+            Ok(())
+        } else {
+            self.checks().check_other_copies(replica_id)
         };
         self.hold(kept.map_err(|broken| broken.at(format!("deleting {replica_id}"))));
         let disk = self.brokers[broker].drives[drive].disk.clone();

@@ -67,9 +67,10 @@ impl World {
     }
 
     fn open_process(&mut self, index: usize) -> Result<Process, Box<dyn Error>> {
-        let last_stop = match std::mem::take(&mut self.brokers[index].clean_stop) {
-            true => LastStop::Clean,
-            false => LastStop::Unclean,
+        let last_stop = if std::mem::take(&mut self.brokers[index].clean_stop) {
+            LastStop::Clean
+        } else {
+            LastStop::Unclean
         };
         let random = self.random();
         let broker = &self.brokers[index];

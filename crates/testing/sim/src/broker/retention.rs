@@ -51,9 +51,10 @@ impl World {
         let (replica_id, own) = (here.replica_id(), &mut *here.own);
         let before = own.log.log_start_offset();
         let (is_tiered, wall) = (own.replica.tier().is_some(), self.wall(here.broker));
-        let pressure = match is_tiered && self.tiers.rng.per_mille(100) {
-            true => Pressure::LowDisk,
-            false => Pressure::None,
+        let pressure = if is_tiered && self.tiers.rng.per_mille(100) {
+            Pressure::LowDisk
+        } else {
+            Pressure::None
         };
         let expired =
             klamm_partition::delete_expired(&mut own.log, &own.named.name, &own.replica, wall, pressure, None);

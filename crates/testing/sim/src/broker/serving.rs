@@ -41,9 +41,10 @@ impl Hosted {
 
     /// The bucket has only stable records, so both levels return the same batches from there.
     pub(super) fn isolation_at(&self, offset: Offset) -> Isolation {
-        match self.replica.tier().is_some() && offset < self.reader().local_start() {
-            true => Isolation::ReadCommitted,
-            false => Isolation::ReadUncommitted,
+        if self.replica.tier().is_some() && offset < self.reader().local_start() {
+            Isolation::ReadCommitted
+        } else {
+            Isolation::ReadUncommitted
         }
     }
 

@@ -121,13 +121,15 @@ impl World {
 
     /// Schedules a round if turns or fetches need one. Other commands may overtake it.
     pub fn wake_worker(&mut self, broker: usize, host: &mut Host) {
-        let due = match !host.turns.is_empty() || host.fetches.has_ready() {
-            true if host.round_at.is_some_and(|at| at <= self.now + 3 * MS) => return,
-            true => self.now + self.storage_rng.delay(100, 3 * MS),
-            false => match host.fetches.next_deadline() {
-                Some(deadline) => host.time_of(deadline).max(self.now + 50),
-                None => return,
-            },
+        let due = if !host.turns.is_empty() || host.fetches.has_ready() {
+            if host.round_at.is_some_and(|at| at <= self.now + 3 * MS) {
+                return;
+            }
+            self.now + self.storage_rng.delay(100, 3 * MS)
+        } else if let Some(deadline) = host.fetches.next_deadline() {
+            host.time_of(deadline).max(self.now + 50)
+        } else {
+            return;
         };
         if host.round_at.is_none_or(|at| due < at) {
             host.round_at = Some(due);

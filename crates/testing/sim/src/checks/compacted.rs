@@ -72,9 +72,10 @@ impl CommittedRecords {
         }
         for (offset, record) in records_of(batch) {
             self.records.insert(offset, record);
-            match header.attributes.is_transactional() {
-                true => self.open.entry(header.producer_id).or_default().push(offset),
-                false => self.count(offset),
+            if header.attributes.is_transactional() {
+                self.open.entry(header.producer_id).or_default().push(offset)
+            } else {
+                self.count(offset)
             }
         }
     }

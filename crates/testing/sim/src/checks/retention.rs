@@ -13,9 +13,10 @@ impl Checks<'_> {
     pub fn check_expired(&self, here: &Here<'_>, before: Offset, after: Offset) -> Result<(), Broken> {
         let ledger = &self.ledgers[here.partition];
         let is_known = self.is_current(here);
-        let committed = match is_known {
-            true => ledger.committed_end(),
-            false => here.own.replica.high_watermark().into(),
+        let committed = if is_known {
+            ledger.committed_end()
+        } else {
+            here.own.replica.high_watermark().into()
         };
         if after > committed {
             return Err(front_kept(format!(

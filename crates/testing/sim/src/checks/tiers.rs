@@ -131,9 +131,10 @@ impl Checks<'_> {
             let deleted: Vec<_> = ledger.batches_in(deletable..log_start, now).collect();
             let remaining = ledger.batches_in(log_start..seen.high_watermark, now);
             let remaining = remaining.map(|batch| batch.bytes).sum::<u64>() + seen.uncommitted_bytes;
-            let permitted = match log_start <= ledger.committed_end() {
-                true => self.plan.setup.retention.permits(&deleted, remaining, seen.wall),
-                false => ledger.front.begins(log_start),
+            let permitted = if log_start <= ledger.committed_end() {
+                self.plan.setup.retention.permits(&deleted, remaining, seen.wall)
+            } else {
+                ledger.front.begins(log_start)
             };
             self.hold(permitted.map_err(|broken| broken.at(here.replica_id())));
         }

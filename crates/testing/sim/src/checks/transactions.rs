@@ -160,9 +160,10 @@ impl Observer {
         let is = |told: &AbortedTransaction, known: &Aborted| {
             let same = (told.producer_id, told.last_offset) == (known.producer, known.marker);
             // A replica may never have had the first batches, because they were deleted before.
-            let begins = match known.first >= log_start {
-                true => told.first_offset == known.first,
-                false => told.first_offset <= known.last,
+            let begins = if known.first >= log_start {
+                told.first_offset == known.first
+            } else {
+                told.first_offset <= known.last
             };
             same && begins
         };

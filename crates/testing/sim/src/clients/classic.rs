@@ -192,9 +192,10 @@ impl Classic {
                 self.generation = joined.generation;
                 self.leads = joined.leader == joined.member;
                 let members: Vec<&str> = joined.members.iter().map(|member| member.member.as_str()).collect();
-                self.assignments = match joined.skip_assignment {
-                    true => Vec::new(),
-                    false => assign(&members, around.partitions),
+                self.assignments = if joined.skip_assignment {
+                    Vec::new()
+                } else {
+                    assign(&members, around.partitions)
                 };
                 self.go(Phase::Syncing, around.now);
             }
@@ -215,9 +216,10 @@ impl Classic {
                     .map(|&partition| i32::from(partition))
                     .collect();
                 self.asked = false;
-                match self.owned.is_empty() {
-                    true => self.go(Phase::Consuming, now),
-                    false => self.go(Phase::Fetching, now),
+                if self.owned.is_empty() {
+                    self.go(Phase::Consuming, now)
+                } else {
+                    self.go(Phase::Fetching, now)
                 }
             }
             error => self.refused(now, error),

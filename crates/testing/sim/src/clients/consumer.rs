@@ -96,9 +96,10 @@ impl Consumer {
             };
         }
         let owned: BTreeSet<i32> = self.owned.keys().copied().collect();
-        let owned = match owned.is_empty() {
-            true => PartitionsByTopic::new(),
-            false => [(topic, owned)].into(),
+        let owned = if owned.is_empty() {
+            PartitionsByTopic::new()
+        } else {
+            [(topic, owned)].into()
         };
         Call::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
             group: self.group.clone(),

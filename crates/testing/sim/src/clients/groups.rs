@@ -115,9 +115,10 @@ impl World {
         let read = process.here(replica_id).and_then(|mut here| {
             let bound = here.own.replica.fetch_bound(Isolation::ReadUncommitted);
             self.counts.overtaken_consumers += u64::from(position < here.own.log_start());
-            let position = match has_lost && position > bound {
-                true => bound,
-                false => position.max(here.own.log_start()),
+            let position = if has_lost && position > bound {
+                bound
+            } else {
+                position.max(here.own.log_start())
             };
             if position >= bound {
                 return Some((position, position));

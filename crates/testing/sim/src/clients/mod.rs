@@ -199,10 +199,12 @@ impl Reader {
     pub fn new(index: usize, setup: &Setup) -> Reader {
         Reader {
             partition: index % setup.partitions,
-            from: match index < setup.partitions {
-                true => ReadFrom::Leader,
-                false if setup.nearest_reads => ReadFrom::InSyncReplica,
-                false => ReadFrom::AnyReplica,
+            from: if index < setup.partitions {
+                ReadFrom::Leader
+            } else if setup.nearest_reads {
+                ReadFrom::InSyncReplica
+            } else {
+                ReadFrom::AnyReplica
             },
             position: Offset(0),
             attempt: 0,

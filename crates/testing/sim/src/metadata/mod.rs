@@ -350,9 +350,10 @@ impl Metadata {
                     let topic = topic.and_then(|topic| image.topic(topic));
                     topic.is_some_and(|topic| image.allows_unclean_election(&topic.name))
                 };
-                let permission = match is_allowed(before) || is_allowed(&self.image) {
-                    true => Permission::Given,
-                    false => Permission::Refused,
+                let permission = if is_allowed(before) || is_allowed(&self.image) {
+                    Permission::Given
+                } else {
+                    Permission::Refused
                 };
                 permitted_elections(permission, &format!("{change:?}"))?;
             }

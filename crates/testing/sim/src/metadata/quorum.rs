@@ -99,9 +99,10 @@ impl World {
     /// Events for a stopped node wait there.
     pub(super) fn reach_controller(&mut self, node: usize, event: Event) {
         let known = &mut self.controller.nodes[node];
-        match known.is_stopped {
-            true => known.backlog.push(event),
-            false => self.step_controller(node, event),
+        if known.is_stopped {
+            known.backlog.push(event)
+        } else {
+            self.step_controller(node, event)
         }
     }
 
@@ -117,9 +118,10 @@ impl World {
         let applied = known.core.image().applied_index();
         let stepped = known.core.step(now, event, &mut effects);
         // Most steps are heartbeats and don't change the image.
-        let valid = match known.core.image().applied_index() == applied {
-            true => known.core.validate_reign(),
-            false => known.core.validate(),
+        let valid = if known.core.image().applied_index() == applied {
+            known.core.validate_reign()
+        } else {
+            known.core.validate()
         };
         self.hold(stepped.map_err(core_orderings).and(valid.map_err(core_orderings)));
         for effect in effects {
@@ -146,9 +148,10 @@ impl World {
     }
 
     fn committed(&mut self, node: usize, term: u64, proposal: ProposalId) {
-        let batch = match term == self.controller.term {
-            true => self.controller.in_flight.take(),
-            false => None,
+        let batch = if term == self.controller.term {
+            self.controller.in_flight.take()
+        } else {
+            None
         };
         let Some(batch) = batch else {
             return self.tell_outcome(node, proposal, Outcome::Unknown);

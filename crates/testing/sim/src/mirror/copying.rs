@@ -267,9 +267,10 @@ impl World {
 
     fn send_write(&mut self, here: &Here<'_>, copying: &mut Copying, action: MirrorAction) {
         // Slow writes around a failover let an append race with the seal.
-        let delay = match self.mirror.operator.is_about_to_fail_over(self.counts.steps) {
-            true => self.mirror.rng.below(20 * MS),
-            false => self.mirror_delay(),
+        let delay = if self.mirror.operator.is_about_to_fail_over(self.counts.steps) {
+            self.mirror.rng.below(20 * MS)
+        } else {
+            self.mirror_delay()
         };
         let attempt = self.begin_attempt();
         copying.write = Some(attempt);

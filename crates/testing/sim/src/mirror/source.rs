@@ -183,9 +183,10 @@ impl SourceLog {
             let removed: BTreeSet<Offset> = offsets.filter(|_| rng.per_mille(400)).collect();
             removed.iter().for_each(|offset| self.history.compacted(*offset));
             let compacted = batch.compacted(horizon, DECOMPRESSED_SIZE_MAX, |record| {
-                match removed.contains(&record.offset) {
-                    true => Verdict::Remove,
-                    false => Verdict::Keep,
+                if removed.contains(&record.offset) {
+                    Verdict::Remove
+                } else {
+                    Verdict::Keep
                 }
             });
             self.batches

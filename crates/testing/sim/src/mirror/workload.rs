@@ -47,9 +47,10 @@ enum Accident {
 
 impl Workload {
     pub fn draw(operator: &Operator, rng: &mut Rng) -> Workload {
-        let stop_step = match operator.fails_over {
-            true => u64::MAX,
-            false => (operator.cutover_step + rng.below(800)).saturating_sub(200),
+        let stop_step = if operator.fails_over {
+            u64::MAX
+        } else {
+            (operator.cutover_step + rng.below(800)).saturating_sub(200)
         };
         let epochs = match rng.below(5) {
             0 => Epochs::InBatches,
@@ -63,9 +64,10 @@ impl Workload {
             3 => Some(Accident::Recreation),
             _ => None,
         };
-        let step = match !operator.fails_over && rng.per_mille(400) {
-            true => stop_step,
-            false => rng.below(operator.cutover_step),
+        let step = if !operator.fails_over && rng.per_mille(400) {
+            stop_step
+        } else {
+            rng.below(operator.cutover_step)
         };
         Workload {
             stop_step,
@@ -121,9 +123,12 @@ impl Mirror {
             }
             QueryKind::Fetch(offset) => {
                 let room = self.rng.below(12) as usize;
-                let served = |batch: &Batch| match is_bare {
-                    true => batch.clone().assigned(batch.base_offset(), LeaderEpoch::NONE),
-                    false => batch.clone(),
+                let served = |batch: &Batch| {
+                    if is_bare {
+                        batch.clone().assigned(batch.base_offset(), LeaderEpoch::NONE)
+                    } else {
+                        batch.clone()
+                    }
                 };
                 Answer::Fetched(Fetched {
                     asked_at,

@@ -102,9 +102,10 @@ fn restore_topic(args: &mut Arguments<'_>) -> Request {
     let ids: Vec<Bytes> = deleted.map(|deleted| id_bytes(deleted.topic.id.as_bytes())).collect();
     let topic_id = args.topic_id(&ids);
     Request::RestoreTopic(schema::RestoreTopicRequest {
-        name: match topic_id == id_bytes(metadata.partition(0).topic.as_bytes()) {
-            true => TOPIC.to_owned(),
-            false => args.spare_topic(),
+        name: if topic_id == id_bytes(metadata.partition(0).topic.as_bytes()) {
+            TOPIC.to_owned()
+        } else {
+            args.spare_topic()
         },
         topic_id,
         force: args.flag(),
@@ -125,9 +126,10 @@ fn purge_topic(args: &mut Arguments<'_>) -> Request {
 
 fn create_partitions(args: &mut Arguments<'_>) -> Request {
     // A ledger cannot tell a partition that a recovery has dropped from a new partition with the same id.
-    let counts: &[i32] = match args.world.controller.has_dropped_partitions() {
-        true => &[],
-        false => &[2],
+    let counts: &[i32] = if args.world.controller.has_dropped_partitions() {
+        &[]
+    } else {
+        &[2]
     };
     Request::CreatePartitions(schema::CreatePartitionsRequest {
         topics: vec![schema::CreatePartitionsTopic {

@@ -198,9 +198,10 @@ impl World {
     }
 
     fn start_build(&mut self, here: &Here<'_>, own: &Uploader, id: RequestId, order: BuildOrder) {
-        let job = match here.has_log() {
-            true => start_build((&here.own.replica, &here.own.log), own.term.epoch, order).map_err(|why| chain(&why)),
-            false => Err("another thread has the log".to_owned()),
+        let job = if here.has_log() {
+            start_build((&here.own.replica, &here.own.log), own.term.epoch, order).map_err(|why| chain(&why))
+        } else {
+            Err("another thread has the log".to_owned())
         };
         let delay = self.tiers.rng.delay(500, 30 * MS);
         self.tell_tier(here, delay, AtTier::Build(own.run, id, job.map(Box::new)));

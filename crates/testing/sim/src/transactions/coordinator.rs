@@ -238,14 +238,13 @@ impl World {
             batch,
             generation,
         };
-        let (partition, what) = match of_groups {
-            true => {
-                let caller = GroupCaller::Marker { attempt };
-                let call = klamm_coordinator::Call::EndTransaction(marker, generation);
-                let called = AtReplica::Called(Box::new(CallAsked { caller, call }));
-                (self.controller.offsets_partition(), called)
-            }
-            false => (partition as usize, AtReplica::Marked(Box::new(marked))),
+        let (partition, what) = if of_groups {
+            let caller = GroupCaller::Marker { attempt };
+            let call = klamm_coordinator::Call::EndTransaction(marker, generation);
+            let called = AtReplica::Called(Box::new(CallAsked { caller, call }));
+            (self.controller.offsets_partition(), called)
+        } else {
+            (partition as usize, AtReplica::Marked(Box::new(marked)))
         };
         let broker = self.guess_target(partition);
         let life = self.brokers[broker].life;

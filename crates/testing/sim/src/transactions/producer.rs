@@ -207,9 +207,10 @@ impl World {
             *due.entry(partition as i32).or_default() += 1;
             writes.push(Step::Write { partition, batch });
         }
-        let (outcome, wanted) = match self.rng.per_mille(700) {
-            true => (Outcome::Commit, Ending::Committed),
-            false => (Outcome::Abort, Ending::Aborted),
+        let (outcome, wanted) = if self.rng.per_mille(700) {
+            (Outcome::Commit, Ending::Committed)
+        } else {
+            (Outcome::Abort, Ending::Aborted)
         };
         let own = &mut self.transactions.producers[producer];
         own.transaction = transaction;
@@ -312,9 +313,10 @@ impl World {
                 Life::Replaced | Life::Over => own.life = Life::Over,
             }
         }
-        let soon = match error.is_error() {
-            true => self.rng.between(MS, 10 * MS),
-            false => self.rng.between(MS / 10, 5 * MS),
+        let soon = if error.is_error() {
+            self.rng.between(MS, 10 * MS)
+        } else {
+            self.rng.between(MS / 10, 5 * MS)
         };
         self.after(soon, SimEvent::Transactions(AtTransactions::Wakes { producer }));
     }

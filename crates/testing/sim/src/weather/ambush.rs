@@ -92,9 +92,10 @@ impl World {
         // If acknowledged records are always flushed, a follower that comes back still has everything for which it
         // joined the ISR.
         let may_lack = self.controller.image().durability(TOPIC) == Durability::Replicated;
-        let turned = match may_lack && rng.per_mille(700) {
-            true => Ambush::Vanish(plot),
-            false => Ambush::Depose(plot),
+        let turned = if may_lack && rng.per_mille(700) {
+            Ambush::Vanish(plot)
+        } else {
+            Ambush::Depose(plot)
         };
         self.at(turn, SimEvent::Ambush(turned));
         self.at(strike, SimEvent::Ambush(Ambush::Strike(partition)));
@@ -219,9 +220,10 @@ impl World {
     /// When a request to the controller that is due at `at` arrives, if this broker's requests are being delayed.
     pub fn held_up_until(&mut self, broker: usize, at: Time) -> Time {
         let (from, until) = self.held_up[broker];
-        match (from..until).contains(&self.now) {
-            true => at.max(until + self.rng.between(0, 5 * MS)),
-            false => at,
+        if (from..until).contains(&self.now) {
+            at.max(until + self.rng.between(0, 5 * MS))
+        } else {
+            at
         }
     }
 

@@ -227,9 +227,10 @@ impl World {
         if checkpoints.write().is_err() {
             return;
         }
-        let done = match rng.per_mille(700) {
-            true => disk.flip_bit(&path, position as u64, rng.below(8) as u8),
-            false => disk.zero(&path, position as u64, 1 + rng.below(4) as usize),
+        let done = if rng.per_mille(700) {
+            disk.flip_bit(&path, position as u64, rng.below(8) as u8)
+        } else {
+            disk.zero(&path, position as u64, 1 + rng.below(4) as usize)
         };
         if done {
             self.counts.damaged_leaders += u64::from(matches!(own.replica.role(), Role::Leader { .. }));

@@ -49,9 +49,10 @@ impl World {
             .chain([CONTROLLER])
             .collect();
         let other = others[rng.below(others.len() as u64) as usize];
-        let (one, other) = match rng.per_mille(500) {
-            true => (victim, other),
-            false => (other, victim),
+        let (one, other) = if rng.per_mille(500) {
+            (victim, other)
+        } else {
+            (other, victim)
         };
         self.cut_links.insert((one, other));
         self.after(lasts, SimEvent::LinkBack { one, other });
@@ -81,10 +82,12 @@ impl World {
 
     /// Whether a request or response that is sent now gets lost.
     pub fn is_lost_now(&mut self) -> bool {
-        let per_mille = match self.now < self.storm_until {
-            _ if self.healed_at.is_some() => 0,
-            true => 250,
-            false => 25,
+        let per_mille = if self.healed_at.is_some() {
+            0
+        } else if self.now < self.storm_until {
+            250
+        } else {
+            25
         };
         self.rng.per_mille(per_mille)
     }

@@ -29,9 +29,10 @@ impl World {
         let Some(state) = self.controller.state(partition) else {
             return;
         };
-        let factor = match rng.per_mille(600) {
-            true => state.target().len(),
-            false => self.draw_factor(rng),
+        let factor = if rng.per_mille(600) {
+            state.target().len()
+        } else {
+            self.draw_factor(rng)
         };
         let target = self.draw_nodes(factor, rng);
         self.ask_to_reassign(partition, Some(&target));

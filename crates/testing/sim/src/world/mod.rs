@@ -223,9 +223,10 @@ impl World {
         self.follow_topics();
         self.begin_groups();
         self.begin_share_group();
-        match self.plan.setup.mirroring {
-            true => self.tick_mirror(),
-            false => self.begin_transactions(),
+        if self.plan.setup.mirroring {
+            self.tick_mirror();
+        } else {
+            self.begin_transactions();
         }
         self.await_next_fault();
         while self.violation.is_none() && !self.done {
@@ -441,10 +442,14 @@ impl World {
 
 /// One for each partition; those after the topic of the producers belong to coordinators.
 fn ledgers(count: usize, setup: &Setup) -> Vec<Ledger> {
-    let writer = |partition: usize| match partition < setup.partitions {
-        true if setup.mirroring => Writer::Mirror,
-        true => Writer::Producers,
-        false => Writer::Coordinator,
+    let writer = |partition: usize| {
+        if partition >= setup.partitions {
+            Writer::Coordinator
+        } else if setup.mirroring {
+            Writer::Mirror
+        } else {
+            Writer::Producers
+        }
     };
     let ledger = |partition| Ledger::new(writer(partition), setup.delete_retention_ms(partition));
     (0..count).map(ledger).collect()

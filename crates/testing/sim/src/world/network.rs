@@ -107,9 +107,10 @@ impl Network {
                 leader,
                 follower_node,
                 broker_epoch,
-                usual_delay: match rng.per_mille(self.slow_connections) {
-                    true => rng.between(5 * MS, 60 * MS),
-                    false => USUAL_DELAY,
+                usual_delay: if rng.per_mille(self.slow_connections) {
+                    rng.between(5 * MS, 60 * MS)
+                } else {
+                    USUAL_DELAY
                 },
                 last: [[0; 2]; 2],
                 stalled: [false; 2],

@@ -293,9 +293,10 @@ pub(super) async fn outcome(
         }
         sleep(PAUSE).await;
     }
-    match failure.may_have_had_effect() {
-        true => Ended::Unknown,
-        false => Ended::Aborted,
+    if failure.may_have_had_effect() {
+        Ended::Unknown
+    } else {
+        Ended::Aborted
     }
 }
 

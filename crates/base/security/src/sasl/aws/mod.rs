@@ -214,9 +214,10 @@ impl Eq for Iam {}
 /// The answer is not that of a successful login.
 pub fn check_answer(answer: &[u8]) -> Result<(), SaslError> {
     let answer: Value = serde_json::from_slice(answer).unwrap_or_default();
-    match answer["version"] == VERSION {
-        true => Ok(()),
-        false => Err(SaslError::Malformed),
+    if answer["version"] == VERSION {
+        Ok(())
+    } else {
+        Err(SaslError::Malformed)
     }
 }
 

@@ -67,9 +67,12 @@ fn members(described: &StreamsGroup, args: &Args) -> String {
     }
     table.add("PROCESS", 15, &|(_, thread)| thread.process_id.clone());
     table.add("CLIENT-ID", 15, &|(member, _)| member.client_id.clone());
-    table.add("ASSIGNMENTS", 0, &|(_, thread)| match args.verbose {
-        true => tasks("", &thread.tasks) + &tasks("TARGET-", &thread.target),
-        false => tasks("", &thread.tasks),
+    table.add("ASSIGNMENTS", 0, &|(_, thread)| {
+        if args.verbose {
+            tasks("", &thread.tasks) + &tasks("TARGET-", &thread.target)
+        } else {
+            tasks("", &thread.tasks)
+        }
     });
     table.to_text()
 }

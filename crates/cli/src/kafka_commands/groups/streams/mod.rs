@@ -112,9 +112,10 @@ async fn execute(args: &Args) -> Result<(), Failure> {
     if args.list {
         return list_with_states(listed, args.state.as_deref(), &STATES);
     }
-    let groups: BTreeSet<&str> = match args.all_groups {
-        true => listed.iter().map(|group| group.group_id.as_str()).collect(),
-        false => args.group.iter().map(String::as_str).collect(),
+    let groups: BTreeSet<&str> = if args.all_groups {
+        listed.iter().map(|group| group.group_id.as_str()).collect()
+    } else {
+        args.group.iter().map(String::as_str).collect()
     };
     if args.delete {
         return delete(&admin, groups, &listed, args).await;
@@ -126,9 +127,10 @@ async fn execute(args: &Args) -> Result<(), Failure> {
         if args.describe {
             describe::run(&client, name, args).await?;
         } else {
-            let partitions = match args.all_input_topics {
-                true => committed_inputs(&admin, &admin.describe_streams_group(name).await?).await?,
-                false => named_partitions(&admin, &args.input_topic).await?,
+            let partitions = if args.all_input_topics {
+                committed_inputs(&admin, &admin.describe_streams_group(name).await?).await?
+            } else {
+                named_partitions(&admin, &args.input_topic).await?
             };
             delete_offsets(&admin, name, partitions).await?;
         }
@@ -172,12 +174,13 @@ fn topics_to_delete(group: &StreamsGroup, args: &Args) -> Result<Vec<String>, Fa
         return Err(anyhow!("{topic} is not an internal topic of the group {name}, which has: {known}").into());
     }
     for topic in internal.into_iter().filter(|_| args.delete_all_internal_topics) {
-        match has_internal_name(topic, name) {
-            true => topics.push(topic.to_owned()),
-            false => outln!(
+        if has_internal_name(topic, name) {
+            topics.push(topic.to_owned())
+        } else {
+            outln!(
                 "\nError: The internal topic '{topic}' is not inferred as internal and thus will not be deleted with \
                  the group '{name}'."
-            )?,
+            )?
         }
     }
     Ok(Vec::from_iter(BTreeSet::from_iter(topics)))
@@ -192,9 +195,10 @@ async fn delete_topics(admin: &Admin, group: &str, topics: &[String]) -> Result<
             _ => {}
         }
     }
-    match failures.is_empty() {
-        true => Ok(()),
-        false => Err(anyhow!("internal topics of {group} remain: {}", failures.join("; ")).into()),
+    if failures.is_empty() {
+        Ok(())
+    } else {
+        Err(anyhow!("internal topics of {group} remain: {}", failures.join("; ")).into())
     }
 }
 
@@ -270,9 +274,10 @@ async fn reset_offsets(admin: &Admin, groups: BTreeSet<&str>, args: &Args) -> Re
         }
         rows.extend(offsets.into_iter().map(|(key, offset)| (name, key, offset)));
     }
-    Ok(match args.export {
-        true => reset::print_plan(&rows, args.group.len()),
-        false => reset::print_table(&rows, 30),
+    Ok(if args.export {
+        reset::print_plan(&rows, args.group.len())
+    } else {
+        reset::print_table(&rows, 30)
     }?)
 }
 

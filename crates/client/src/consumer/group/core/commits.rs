@@ -216,9 +216,10 @@ impl Core {
             }
             let cause = first.cause.clone();
             self.commits.asked = None;
-            self.commit_done(Err(match self.awaits_generation() && cause.is_none() {
-                true => CommitError::RebalanceInProgress,
-                false => CommitError::Unavailable { waited: allowed, cause },
+            self.commit_done(Err(if self.awaits_generation() && cause.is_none() {
+                CommitError::RebalanceInProgress
+            } else {
+                CommitError::Unavailable { waited: allowed, cause }
             }));
         }
     }
@@ -290,10 +291,11 @@ impl Core {
                 | ErrorCode::GroupIdNotFound
                     if identity.generation >= 0 =>
                 {
-                    return match current {
-                        true => Verdict::Refused(self.fallen_out(now, *code)),
+                    return if current {
+                        Verdict::Refused(self.fallen_out(now, *code))
+                    } else {
                         // The member has a newer identity by now, so nothing is lost.
-                        false => self.during_rebalance(),
+                        self.during_rebalance()
                     };
                 }
                 ErrorCode::GroupAuthorizationFailed => {
@@ -350,9 +352,10 @@ impl Core {
     }
 
     fn during_rebalance(&self) -> Verdict {
-        match self.keeps_partitions() {
-            true => Verdict::Again,
-            false => Verdict::Refused(CommitError::RebalanceInProgress),
+        if self.keeps_partitions() {
+            Verdict::Again
+        } else {
+            Verdict::Refused(CommitError::RebalanceInProgress)
         }
     }
 

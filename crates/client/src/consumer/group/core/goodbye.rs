@@ -97,9 +97,10 @@ impl Core {
             Ok(_) => false,
             Err(cause) => cause.is_retriable(),
         };
-        match again {
-            true => self.lose_coordinator(now),
-            false => self.end_goodbye(index),
+        if again {
+            self.lose_coordinator(now);
+        } else {
+            self.end_goodbye(index);
         }
         true
     }

@@ -97,9 +97,10 @@ fn every_thread_gets_its_tasks_whichever_response_is_lost() {
         for turn in 0..48 {
             let thread = &mut threads[turn % 4];
             let reply = send(&mut bench, thread.request()).unwrap();
-            match turn == lost {
-                true => thread.reported = None,
-                false => thread.hear(&reply),
+            if turn == lost {
+                thread.reported = None;
+            } else {
+                thread.hear(&reply);
             }
             thread.revoke();
         }

@@ -119,12 +119,13 @@ pub(super) fn accept_omissions(overlay: &mut Overlay, link: &Link, kinds: &[Stri
 
 fn check_kinds(kinds: &[String]) -> Result<(), Refusal> {
     let is_known = |kind: &String| OMISSION_KINDS.contains(&kind.as_str());
-    match kinds.len() <= OMISSION_KINDS.len() && kinds.iter().all(is_known) {
-        true => Ok(()),
-        false => Err(invalid(format!(
+    if kinds.len() <= OMISSION_KINDS.len() && kinds.iter().all(is_known) {
+        Ok(())
+    } else {
+        Err(invalid(format!(
             "The kinds of omissions are {}.",
             OMISSION_KINDS.join(", ")
-        ))),
+        )))
     }
 }
 

@@ -327,9 +327,10 @@ fn check_open(link: &Link) -> Result<(), Refusal> {
 
 /// An older node would find no topic with a pattern that it can't read.
 fn check_storable(image: &Image, text: &str) -> Result<(), Refusal> {
-    match pattern(text)?.needs_java_syntax() {
-        true => require_level(image, "patterns with look-ahead, look-behind or quoting"),
-        false => Ok(()),
+    if pattern(text)?.needs_java_syntax() {
+        require_level(image, "patterns with look-ahead, look-behind or quoting")
+    } else {
+        Ok(())
     }
 }
 

@@ -68,14 +68,14 @@ fn copy(overlay: &mut Overlay, link: &str, rule: AccessRule<'_>) -> Result<(), R
         return Err(Refusal::new(ErrorCode::PolicyViolation, text));
     }
     let is_shared = !owners(image, rule).is_empty();
-    let owner = match image.access().contains(rule) {
-        true if !is_shared => RuleOwner::Local,
-        false if !is_shared => {
-            write(overlay, Record::AccessRule(rule.to_message()))?;
-            RuleOwner::Link
-        }
+    let owner = if is_shared {
         // Two links may copy the same group. An administrator's deletion holds for both.
-        _ => RuleOwner::Link,
+        RuleOwner::Link
+    } else if image.access().contains(rule) {
+        RuleOwner::Local
+    } else {
+        write(overlay, Record::AccessRule(rule.to_message()))?;
+        RuleOwner::Link
     };
     overlay.write(note(link, rule, Some(owner)));
     Ok(())

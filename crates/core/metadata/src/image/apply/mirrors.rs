@@ -59,9 +59,10 @@ impl Image {
     pub(super) fn apply_mirror_exclusion(&mut self, message: &schema::MirrorExclusion) -> Applied {
         let link = Arc::make_mut(&mut self.mirrors).links.get_mut(&message.link);
         let link = Arc::make_mut(link.ok_or(Misfit::Kind("MirrorExclusion", "names no link"))?);
-        match message.excluded {
-            true => link.excluded.insert(message.topic.as_str().into()),
-            false => link.excluded.remove(message.topic.as_str()),
+        if message.excluded {
+            link.excluded.insert(message.topic.as_str().into())
+        } else {
+            link.excluded.remove(message.topic.as_str())
         };
         Ok(())
     }

@@ -26,9 +26,10 @@ impl Image {
             Record::TierPurge(message) => {
                 let purge = TierPurge::from_message(message)?;
                 let purges = Arc::make_mut(&mut Arc::make_mut(&mut self.tiers).purges);
-                match message.finished {
-                    true => purges.remove(&purge.topic),
-                    false => purges.insert(purge.topic, Arc::new(purge)),
+                if message.finished {
+                    purges.remove(&purge.topic)
+                } else {
+                    purges.insert(purge.topic, Arc::new(purge))
                 };
             }
             Record::BackupState(state) => Arc::make_mut(&mut self.tiers).backup = state.clone(),

@@ -216,9 +216,12 @@ fn a_newer_epoch_from_anyone_ends_the_leadership_at_once() {
 fn producers_keep_waiting_if_the_leader_stays_after_a_move() {
     for (leader, epoch, between_disks) in [(1, 6, false), (1, 7, false), (2, 6, false), (1, 6, true), (1, 7, true)] {
         let mut stage = Stage::with_followers();
-        stage.image(|view| match between_disks {
-            true => view.is_changing_directory = true,
-            false => view.replication_factor = 2,
+        stage.image(|view| {
+            if between_disks {
+                view.is_changing_directory = true;
+            } else {
+                view.replication_factor = 2;
+            }
         });
         stage.produce(1, plain(1), Acks::All);
         stage.written_and_pushed(1, 1);

@@ -53,12 +53,13 @@ fn a_stale_follower_sends_its_consumers_back() {
             beyond: Offset(10),
             isolation: Isolation::ReadCommitted,
         }));
-        let effects = match is_cut_off {
-            true => stage.step(Event::StreamLost {
+        let effects = if is_cut_off {
+            stage.step(Event::StreamLost {
                 leader: NodeId(2),
                 subscription,
-            }),
-            false => stage.image(|view| view.isr.retain(|node| *node != ME)),
+            })
+        } else {
+            stage.image(|view| view.isr.retain(|node| *node != ME))
         };
         assert_eq!(effects, [Effect::WakeFetch { request }]);
         assert_eq!(check(&stage), Err(ErrorCode::NotLeaderOrFollower));

@@ -156,9 +156,10 @@ fn a_record_that_crashes_its_consumer_is_archived_alone() {
             &[500],
         );
         while let [(got, _)] = &leader.fetch("a", 500)[..] {
-            match got.contains(&bad) {
-                true => leader.step(Event::SessionClosed("a".into())),
-                false => leader.acknowledge("a", got.clone(), ACCEPT).unwrap(),
+            if got.contains(&bad) {
+                leader.step(Event::SessionClosed("a".into()))
+            } else {
+                leader.acknowledge("a", got.clone(), ACCEPT).unwrap()
             }
         }
         let counters = leader.core.take_counters();

@@ -190,9 +190,10 @@ impl Leader {
     /// Answers reads until a fetch gets records.
     fn read(&mut self, records_max: u32) -> Option<(RequestId, Got)> {
         while let Some(Effect::Read { id, offsets }) = self.take(|effect| matches!(effect, Effect::Read { .. })) {
-            let found = match self.core.settings().key_order {
-                true => self.acquire_in_order(id, offsets.start, records_max),
-                false => self.acquire(id, offsets.start, records_max),
+            let found = if self.core.settings().key_order {
+                self.acquire_in_order(id, offsets.start, records_max)
+            } else {
+                self.acquire(id, offsets.start, records_max)
             };
             assert_eq!(self.core.validate(), Ok(()));
             if let Some(acquired) = found {

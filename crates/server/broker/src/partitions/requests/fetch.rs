@@ -102,9 +102,10 @@ impl Partitions {
             id: RequestId(NEXT_FETCH.fetch_add(1, Ordering::Relaxed)),
             isolation: request.isolation,
             from: request.followers.into(),
-            nearby: match self.shared.config.redirects_consumers {
-                true => request.nearby.clone(),
-                false => Vec::new(),
+            nearby: if self.shared.config.redirects_consumers {
+                request.nearby.clone()
+            } else {
+                Vec::new()
             },
             min_bytes: request.min_bytes,
             max_bytes: request.max_bytes,
@@ -179,9 +180,10 @@ impl<'a> Pending<'a> {
                     .map(|parts| parts.into_iter().flatten().for_each(&mut take))
                     .is_pending()
             });
-            match self.replies.len() < before {
-                true => Poll::Ready(()),
-                false => Poll::Pending,
+            if self.replies.len() < before {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
             }
         });
         if stalls.is_empty() {

@@ -131,9 +131,10 @@ impl SharePartitions {
         for key in unused.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.step(slots, ctx, &key, |step| {
                 step.loaded.used_at = now;
-                step.feed(match step.loaded.core.is_idle() {
-                    true => Event::Close(ErrorCode::NotLeaderOrFollower),
-                    false => Event::SessionOpened,
+                step.feed(if step.loaded.core.is_idle() {
+                    Event::Close(ErrorCode::NotLeaderOrFollower)
+                } else {
+                    Event::SessionOpened
                 });
             });
         }

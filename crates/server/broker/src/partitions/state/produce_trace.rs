@@ -137,9 +137,10 @@ impl ProduceTraces {
     /// Takes the trace of a batch that is being answered. `needs_flush` tells whether the topic's writes wait for flushes.
     pub fn answered(&mut self, request: RequestId, needs_flush: bool, now: Moment) -> Option<ProduceTrace> {
         // A refusal overtakes the older batches.
-        let index = match self.0.back()?.request == request {
-            true => self.0.len() - 1,
-            false => self.0.iter().position(|open| open.request == request)?,
+        let index = if self.0.back()?.request == request {
+            self.0.len() - 1
+        } else {
+            self.0.iter().position(|open| open.request == request)?
         };
         let mut trace = self.0.remove(index)?.trace;
         let last = if !trace.has_ended(Step::Append) {

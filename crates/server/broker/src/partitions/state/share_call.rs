@@ -83,9 +83,10 @@ impl ShareCall {
         let (parts, limits) = (&request.partitions, request.limits);
         let results = parts.iter().map(|part| ShareResult {
             partition: part.partition,
-            acknowledged: match part.acknowledgements.is_empty() {
-                true => Ok(()),
-                false => Err(ErrorCode::RequestTimedOut.into()),
+            acknowledged: if part.acknowledgements.is_empty() {
+                Ok(())
+            } else {
+                Err(ErrorCode::RequestTimedOut.into())
             },
             fetched: Ok(SharedRecords::default()),
         });

@@ -146,9 +146,10 @@ impl Shared {
     /// Ends the subscriptions of a directory's followers, so that their leaders stop waiting for them.
     pub(crate) fn unsubscribe(&self, directory: &Directory) {
         let is_inside = |partition| self.workers.directory_of(partition) == Some(directory.number);
-        match self.has_several_directories() {
-            true => self.streams.links.unsubscribe_where(self, is_inside),
-            false => self.streams.links.drop_all(self),
+        if self.has_several_directories() {
+            self.streams.links.unsubscribe_where(self, is_inside)
+        } else {
+            self.streams.links.drop_all(self)
         }
     }
 }

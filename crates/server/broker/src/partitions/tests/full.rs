@@ -32,9 +32,10 @@ fn leave(disk: &SimDisk, free: u64) {
     let other = disk.open(Path::new("/data/other"), OpenMode::Create).unwrap();
     let available = disk.space(Path::new("/data")).unwrap().available;
     let size = other.size().unwrap() + available - free;
-    match available < free {
-        true => other.set_size(size).unwrap(),
-        false => other.allocate(size).unwrap(),
+    if available < free {
+        other.set_size(size).unwrap()
+    } else {
+        other.allocate(size).unwrap()
     }
 }
 

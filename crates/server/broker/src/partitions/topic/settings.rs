@@ -87,9 +87,10 @@ fn log_config(topic: &TopicConfig, tail_bytes_max: usize) -> LogConfig {
     LogConfig {
         segment_bytes: size(topic.segment_bytes) as u64,
         // The open segment is never compacted, so it is closed in time for the longest wait.
-        segment_ms: match topic.cleanup_compact {
-            true => topic.segment_ms.min(topic.max_compaction_lag_ms),
-            false => topic.segment_ms,
+        segment_ms: if topic.cleanup_compact {
+            topic.segment_ms.min(topic.max_compaction_lag_ms)
+        } else {
+            topic.segment_ms
         },
         segment_index_bytes: size(topic.segment_index_bytes) as u64,
         index_interval_bytes: size(topic.index_interval_bytes) as u64,

@@ -61,9 +61,10 @@ pub(crate) fn keep_house(shared: &Arc<Shared>, directory: &Directory, stopped: &
         // A shortened interval applies without waiting for the old one to end.
         due.retention = due.retention.min(Instant::now() + interval);
         let level = directory.space.level();
-        let retention = match level >= urgent_level(shared) {
-            true => interval.min(RETENTION_INTERVAL_FULL),
-            false => interval,
+        let retention = if level >= urgent_level(shared) {
+            interval.min(RETENTION_INTERVAL_FULL)
+        } else {
+            interval
         };
         if is_due(&mut due.retention, retention) {
             shared

@@ -52,9 +52,10 @@ impl Directory {
         move || {
             if !self.ends() && self.space.level() == Level::Ample {
                 let is_behind = self.threads.removals.longest_wait().is_some_and(|age| age > BEHIND_MIN);
-                let slower = match is_behind {
-                    true => 1,
-                    false => self.threads.background_pace.lock().part(self.clock.moment()),
+                let slower = if is_behind {
+                    1
+                } else {
+                    self.threads.background_pace.lock().part(self.clock.moment())
                 };
                 let rest = (since.elapsed() * RESTS).min(REST_MAX);
                 std::thread::sleep(rest.max(REST_MIN_SLOW * (slower / 2)));

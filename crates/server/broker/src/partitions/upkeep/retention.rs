@@ -21,9 +21,10 @@ pub(crate) fn retain(slots: &mut Slots, ctx: &mut Context, partition: TopicParti
         // The segment that is to be truncated must still exist when the cut is tried again.
         return None;
     }
-    let pressure = match ctx.directory.space.level() >= Level::Low {
-        true => Pressure::LowDisk,
-        false => Pressure::None,
+    let pressure = if ctx.directory.space.level() >= Level::Low {
+        Pressure::LowDisk
+    } else {
+        Pressure::None
     };
     let expired = delete_expired(
         log,

@@ -133,9 +133,10 @@ fn take_commands(queue: &mut VecDeque<Command>, partition: TopicPartition, taken
             }
             _ => false,
         };
-        match is_own {
-            true => taken.push_back(command),
-            false => queue.push_back(command),
+        if is_own {
+            taken.push_back(command)
+        } else {
+            queue.push_back(command)
         }
     }
 }

@@ -262,9 +262,10 @@ impl Worker {
     fn feed(&mut self, partition: TopicPartition, event: Event) {
         match self.slots.get_mut(&partition) {
             Some(Slot::Ready(hosted, log)) => {
-                let event = match self.ctx.directory.space.level() >= Level::ReadOnly {
-                    true => without_room(event),
-                    false => event,
+                let event = if self.ctx.directory.space.level() >= Level::ReadOnly {
+                    without_room(event)
+                } else {
+                    event
                 };
                 if let Event::FlushedTo { offset, .. } = &event
                     && hosted.replica.may_defer_writes()

@@ -250,17 +250,16 @@ async fn fail(disk: &mut Disk, seed: u64) -> Outcome {
         Err(refused) => return Outcome::Refused(refused),
     };
     let mut twin = Twin::with(seed, LARGE);
-    match twin.allows(&found, OPERATIONS, OPERATIONS + begun) {
-        true => Outcome::Whole(lost.pages),
-        false => {
-            let outline = |held: &Held| {
-                let last = held.entries.last().map(|entry| entry.log_id.index);
-                let term = held.vote.map(|vote| vote.leader_id.term);
-                format!("term {term:?}, {} entries up to {last:?}", held.entries.len())
-            };
-            let allowed: Vec<String> = twin.states[OPERATIONS..].iter().map(outline).collect();
-            Outcome::Lost(format!("found {}, but expected one of {allowed:?}", outline(&found)))
-        }
+    if twin.allows(&found, OPERATIONS, OPERATIONS + begun) {
+        Outcome::Whole(lost.pages)
+    } else {
+        let outline = |held: &Held| {
+            let last = held.entries.last().map(|entry| entry.log_id.index);
+            let term = held.vote.map(|vote| vote.leader_id.term);
+            format!("term {term:?}, {} entries up to {last:?}", held.entries.len())
+        };
+        let allowed: Vec<String> = twin.states[OPERATIONS..].iter().map(outline).collect();
+        Outcome::Lost(format!("found {}, but expected one of {allowed:?}", outline(&found)))
     }
 }
 

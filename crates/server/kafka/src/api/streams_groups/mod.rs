@@ -86,9 +86,10 @@ pub(crate) async fn describe(client: &Client, request: &Request) -> Answer {
         Ok(group) => DescribedGroup {
             group_id,
             authorized_operations: access.operations(asked.include_authorized_operations, Resource::Group(group_id)),
-            statuses: match asked.include_statuses {
-                true => to_wire::described_statuses(&group.statuses),
-                false => Vec::new(),
+            statuses: if asked.include_statuses {
+                to_wire::described_statuses(&group.statuses)
+            } else {
+                Vec::new()
             },
             ..to_wire::described(group)
         },

@@ -20,9 +20,12 @@ pub(super) fn change_quotas(exchange: &Exchange) -> Changes {
                 let name = part.entity_name.unwrap_or("<default>");
                 format!("{}={}", short(part.entity_type), short(name))
             });
-            let details = entry.ops.iter().map(|op| match op.remove {
-                true => format!("delete {}", short(op.key)),
-                false => format!("{}={}", short(op.key), op.value.0),
+            let details = entry.ops.iter().map(|op| {
+                if op.remove {
+                    format!("delete {}", short(op.key))
+                } else {
+                    format!("{}={}", short(op.key), op.value.0)
+                }
             });
             let resource = format!("Quota:{}", parts.collect::<Vec<_>>().join(","));
             Change::new("change quotas", resource)

@@ -151,9 +151,10 @@ impl Watched {
 
     async fn choose(&self, stage: FaultStage) -> Option<FaultEffect> {
         let Summary { key, subject, .. } = &self.summary;
-        match self.source.watches(stage, *key, &subject.client_id) {
-            true => self.source.choose(stage, subject).await,
-            false => None,
+        if self.source.watches(stage, *key, &subject.client_id) {
+            self.source.choose(stage, subject).await
+        } else {
+            None
         }
     }
 

@@ -57,9 +57,10 @@ impl Topic {
     }
 
     pub fn key(&self) -> TopicKey<'_> {
-        match self.name.is_empty() {
-            true => TopicKey::Id(self.id),
-            false => TopicKey::Name(&self.name),
+        if self.name.is_empty() {
+            TopicKey::Id(self.id)
+        } else {
+            TopicKey::Name(&self.name)
         }
     }
 }

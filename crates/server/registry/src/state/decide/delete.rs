@@ -22,9 +22,10 @@ pub fn delete_subject(state: &State, subject: &str, permanent: bool) -> Result<D
     };
     let versions: Vec<Found> = state.versions(subject, filter).collect();
     let Some(last) = versions.last() else {
-        return Err(match state.has_subject(subject, Filter::WithDeleted) {
-            true => RegistryError::SubjectDeleted { subject: named() },
-            false => RegistryError::SubjectNotFound { subject: named() },
+        return Err(if state.has_subject(subject, Filter::WithDeleted) {
+            RegistryError::SubjectDeleted { subject: named() }
+        } else {
+            RegistryError::SubjectNotFound { subject: named() }
         });
     };
     state.check_writable(Some(subject))?;

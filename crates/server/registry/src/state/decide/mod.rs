@@ -91,11 +91,12 @@ impl State {
 
     /// Refuses changes of what is read-only.
     fn check_writable(&self, subject: Option<&str>) -> Result<(), RegistryError> {
-        match self.mode(subject).is_read_only() {
-            true => Err(RegistryError::NotPermitted {
+        if self.mode(subject).is_read_only() {
+            Err(RegistryError::NotPermitted {
                 reason: format!("{} is in read-only mode", shown(subject)),
-            }),
-            false => Ok(()),
+            })
+        } else {
+            Ok(())
         }
     }
 }

@@ -44,9 +44,10 @@ fn records_that_replace_a_truncated_range_are_compacted_after_a_restart() {
         compact_at(&mut log, 1000);
         let path = dir().join("compacted-offset");
         let stored = read_small(&disk, &path).unwrap().unwrap();
-        match start_again {
-            true => log.truncate_fully_and_start_at(Offset(0)).unwrap(),
-            false => assert_eq!(log.truncate_to(Offset(0)).unwrap(), Offset(0)),
+        if start_again {
+            log.truncate_fully_and_start_at(Offset(0)).unwrap()
+        } else {
+            assert_eq!(log.truncate_to(Offset(0)).unwrap(), Offset(0))
         }
         (0..6).for_each(|number| append_segment(&mut log, number));
         fill(&mut log);
