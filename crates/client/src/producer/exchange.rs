@@ -8,7 +8,7 @@ use klamm_wire::produce_request::{PartitionProduceData, TopicProduceData};
 use klamm_wire::produce_response::{NodeEndpoint, PartitionProduceResponse};
 use klamm_wire::{InitProducerIdRequest, ProduceRequest};
 
-use super::core::{Event, Generation, Identity, Part, PartitionAnswer, Request};
+use super::core::{Event, Identity, Part, PartitionAnswer, Request, TransactionVersion};
 use super::error::ProduceError;
 use crate::client::{Client, check};
 use crate::error::{RequestError, code_from_wire};
@@ -19,7 +19,7 @@ use crate::net::{Connection, PendingReply, Reply};
 /// From this version on, requests name topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
 /// From this version on, the leader adds the partition to the transaction.
-const SECOND_GENERATION_FROM: i16 = 12;
+const TRANSACTION_V2_FROM: i16 = 12;
 
 /// Settings of produce requests.
 #[derive(Clone, Copy, Debug)]
@@ -51,8 +51,8 @@ pub(super) fn submit(
     transactional_id: Option<&str>,
 ) -> Result<PendingReply, RequestError> {
     let named = request.parts.iter().any(|part| part.topic_id == TopicId::ZERO);
-    let version_max = match request.generation {
-        Some(Generation::First) => SECOND_GENERATION_FROM - 1,
+    let version_max = match request.transaction_version {
+        Some(TransactionVersion::V1) => TRANSACTION_V2_FROM - 1,
         _ if named => TOPIC_IDS_FROM - 1,
         _ => i16::MAX,
     };

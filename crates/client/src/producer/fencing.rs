@@ -1,7 +1,7 @@
 //! A producer that fences earlier ones with the same id, without transactions.
 
 use super::Producer;
-use super::core::Generation;
+use super::core::TransactionVersion;
 use super::error::SendError;
 use super::record::{DeliveryFuture, ProducerRecord};
 use super::transaction::{Coordinator, TransactionError, TransactionalProducerConfig};
@@ -53,7 +53,7 @@ impl Client {
         let coordinator = Coordinator::new(self.clone(), config.transactional_id, config.transaction_timeout);
         let (identity, _) = coordinator.init(None).await?;
         let producer = Producer::start(self.clone(), config.producer).map_err(TransactionError::Config)?;
-        producer.shared.core().begin(identity, Generation::Outside);
+        producer.shared.core().begin(identity, TransactionVersion::Outside);
         Ok(FencingProducer {
             producer,
             can_be_fenced: identity.producer_epoch.0 < i16::MAX - 1,

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use klamm_types::{ProducerId, TopicId};
 
 use crate::batch::{Marker, Producer};
-use crate::transactions::Generation;
+use crate::transactions::TransactionVersion;
 use crate::{resets, share, streams};
 
 /// Identifies a call until it is answered; the caller of this crate uses each id once.
@@ -41,7 +41,7 @@ pub enum Call {
     /// Which marker of this producer was the last; see [`CommitInTransaction::last_marker`].
     LastMarker(ProducerId),
     /// WriteTxnMarkers, for the partition of this shard.
-    EndTransaction(Marker, Generation),
+    EndTransaction(Marker, TransactionVersion),
     FetchOffsets(FetchOffsets),
     DeleteOffsets(DeleteOffsets),
     ListGroups(ListGroups),

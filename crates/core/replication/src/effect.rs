@@ -10,7 +10,8 @@ use klamm_types::{
 };
 
 use crate::event::{
-    AlterAttempt, AppendId, FlushId, Generation, RequestId, SubscribeAnswer, SubscriptionNumber, VerificationAttempt,
+    AlterAttempt, AppendId, FlushId, RequestId, SubscribeAnswer, SubscriptionNumber, TransactionVersion,
+    VerificationAttempt,
 };
 use crate::io_fault::IoFault;
 use crate::producers::ProducerTable;
@@ -137,7 +138,7 @@ pub struct ProduceAccepted {
 }
 
 /// Ask the transaction coordinator whether this partition belongs to the producer's open transaction. In the second
-/// generation, the coordinator adds the partition if it does not. Answered by [`crate::Event::TransactionVerified`].
+/// version, the coordinator adds the partition if it does not. Answered by [`crate::Event::TransactionVerified`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerifyTransaction {
     pub attempt: VerificationAttempt,
@@ -145,7 +146,7 @@ pub struct VerifyTransaction {
     pub request: RequestId,
     pub producer_id: ProducerId,
     pub producer_epoch: ProducerEpoch,
-    pub generation: Generation,
+    pub transaction_version: TransactionVersion,
 }
 
 /// The answer to a follower's subscription.

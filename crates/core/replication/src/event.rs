@@ -82,14 +82,14 @@ pub enum Acks {
     All,
 }
 
-/// The generation of the transaction protocol that a producer uses.
+/// The version of the transaction protocol that a producer uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Generation {
+pub enum TransactionVersion {
     /// The producer adds partitions to its transaction by AddPartitionsToTxn, and keeps its epoch from one transaction
     /// to the next.
-    First,
+    V1,
     /// KIP-890: the leader of a partition adds it to the transaction, and each transaction has an epoch of its own.
-    Second,
+    V2,
 }
 
 /// The sender of a batch.
@@ -99,10 +99,10 @@ pub enum Origin {
     Client,
     /// A producer in a transaction: its sequences are checked, and the transaction coordinator must know that the
     /// partition belongs to the transaction.
-    Transaction(Generation),
+    Transaction(TransactionVersion),
     /// A transaction coordinator that ends a transaction: the batch is a marker.
     Marker {
-        generation: Generation,
+        transaction_version: TransactionVersion,
         /// Set if a coordinator on this broker appends the marker to its own partition; see
         /// [`Origin::Coordinator`].
         leader_epoch: Option<LeaderEpoch>,

@@ -35,8 +35,8 @@ mod view;
 pub use effect::{Alarm, AlterPartition, Effect, Lane, LogReport, ProduceError, Produced, ReplaceReason, Role};
 pub use epochs::EpochEnd;
 pub use event::{
-    Acknowledge, Acks, AlterAttempt, AlterOutcome, AppendId, Event, FlushId, Generation, Isolation, Now, Origin,
-    Produce, PushFailure, ReplicaBatches, RequestId, Subscribe, SubscribeAnswer, SubscriptionNumber,
+    Acknowledge, Acks, AlterAttempt, AlterOutcome, AppendId, Event, FlushId, Isolation, Now, Origin, Produce,
+    PushFailure, ReplicaBatches, RequestId, Subscribe, SubscribeAnswer, SubscriptionNumber, TransactionVersion,
     VerificationAttempt,
 };
 pub use flush_limits::FlushLimits;

@@ -17,7 +17,7 @@ use klamm_record::{AbortedTransaction, Batch, BatchHeader, EndTxnMarker, TxnResu
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{ErrorCode, HighWatermark, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-use crate::event::Generation;
+use crate::event::TransactionVersion;
 use crate::transactions::{Ended, Revocable, Transactions};
 
 pub use budget::{Expiring, ProducerBudget};
@@ -217,15 +217,15 @@ impl ProducerTable {
         &self,
         header: &BatchHeader,
         marker: EndTxnMarker,
-        generation: Generation,
+        transaction_version: TransactionVersion,
     ) -> Result<(), ErrorCode> {
         let Some(entry) = self.producers.get(&header.producer_id) else {
             return Ok(());
         };
-        // In the second generation, a marker has a higher epoch than the batches of its transaction (KIP-890). With the
+        // In transaction version 2, a marker has a higher epoch than the batches of its transaction (KIP-890). With the
         // same epoch it belongs to the transaction before.
         let open = entry.transaction_start.is_some();
-        let late = generation == Generation::Second && open && header.producer_epoch == entry.epoch;
+        let late = transaction_version == TransactionVersion::V2 && open && header.producer_epoch == entry.epoch;
         if header.producer_epoch < entry.epoch || late {
             return Err(ErrorCode::InvalidProducerEpoch);
         }

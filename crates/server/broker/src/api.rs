@@ -14,7 +14,7 @@ pub use klamm_partition::{FetchPartition, FetchedData, TierProgress};
 pub use klamm_record::AbortedTransaction;
 use klamm_record::BadRecord;
 use klamm_replication::ReadFrom;
-pub use klamm_replication::{Acks, EpochEnd, Generation, Isolation, Produced};
+pub use klamm_replication::{Acks, EpochEnd, Isolation, Produced, TransactionVersion};
 use klamm_security::Principal;
 use klamm_types::{
     ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId,
@@ -49,7 +49,7 @@ pub struct Sender {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
     pub transactional_id: Arc<str>,
-    pub generation: Generation,
+    pub transaction_version: TransactionVersion,
 }
 
 /// The clients that a front end prompts to refresh their metadata after another broker has gone silent.

@@ -23,7 +23,7 @@ use klamm_broker::published_image::PublishedImage;
 use klamm_controller::{ControllerClient, spans};
 use klamm_coordinator::call::ListGroups;
 use klamm_coordinator::reply::{CommittedTopic, ListedGroup};
-use klamm_coordinator::transactions::{self, Generation, Listed, TransactionFilter};
+use klamm_coordinator::transactions::{self, Listed, TransactionFilter, TransactionVersion};
 use klamm_coordinator::{Call, Marker, Reply};
 use klamm_metadata::Image;
 use klamm_metadata_records::requests::{controller_reply, controller_request};
@@ -314,11 +314,16 @@ impl Transactions for NodeBackend {
     fn write_markers(
         &self,
         marker: Marker,
-        generation: Generation,
+        transaction_version: TransactionVersion,
         partitions: Vec<TopicPartition>,
     ) -> BoxFuture<'static, Vec<ErrorCode>> {
         let coordinators = self.coordinators.clone();
-        async move { coordinators.write_markers(marker, generation, &partitions).await }.boxed()
+        async move {
+            coordinators
+                .write_markers(marker, transaction_version, &partitions)
+                .await
+        }
+        .boxed()
     }
 }
 

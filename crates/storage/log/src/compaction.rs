@@ -126,7 +126,7 @@ fn segments_to_compact(closed: &[Facts], bounds: Bounds, rules: &CompactionRules
 #[derive(Debug)]
 pub struct CompactionJob {
     shared: Arc<Shared>,
-    generation: u64,
+    revision: u64,
     layout: u64,
     disk: Arc<dyn Disk>,
     dir: Arc<Path>,
@@ -149,7 +149,7 @@ const NEW_BYTES_MAX: u64 = 4 << 30;
 pub struct CompactedTo {
     /// The log is compacted below this offset once the files are exchanged.
     pub offset: Offset,
-    generation: u64,
+    revision: u64,
     /// The oldest first.
     rewritten: VecDeque<Rewritten>,
     /// What has been exchanged already.
@@ -189,7 +189,7 @@ impl Log {
         let count = segments_to_compact(&facts, bounds, &rules);
         (count > 0).then(|| CompactionJob {
             shared: self.shared.clone(),
-            generation: self.shared.generation(),
+            revision: self.shared.revision(),
             layout: self.shared.layout(),
             disk: self.disk.clone(),
             dir: self.dir.clone(),
@@ -235,14 +235,14 @@ impl CompactionJob {
     pub fn run(self, go_on: &dyn Fn(u64) -> bool) -> Result<CompactedTo, ReadError> {
         let mut done = CompactedTo {
             offset: self.compacted_to,
-            generation: self.generation,
+            revision: self.revision,
             rewritten: VecDeque::new(),
             outcome: CompactionOutcome::default(),
             disk: self.disk.clone(),
             dir: self.dir.clone(),
         };
         // After a truncation or release, the result would be discarded anyway.
-        let go_on = |bytes| go_on(bytes) && self.generation == self.shared.generation();
+        let go_on = |bytes| go_on(bytes) && self.revision == self.shared.revision();
         match self.rewrite_all(&go_on, &mut done) {
             Ok(()) => Ok(done),
             Err(error) => {

@@ -29,7 +29,7 @@ const BUFFER_BYTES: u64 = 1 << 20;
 pub struct LogSnapshot {
     disk: Arc<dyn Disk>,
     dir: Arc<Path>,
-    generation: u64,
+    revision: u64,
     segments: Vec<Listed>,
     epochs: EpochsToSave,
 }
@@ -57,7 +57,7 @@ pub struct Backlog {
 pub struct LogCopy {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    generation: u64,
+    revision: u64,
     segments: BTreeMap<Offset, Copied>,
 }
 
@@ -81,7 +81,7 @@ impl Log {
         LogSnapshot {
             disk: Arc::clone(&self.disk),
             dir: Arc::clone(&self.dir),
-            generation: self.shared.generation(),
+            revision: self.shared.revision(),
             segments: listed.collect(),
             epochs: self.epochs_to_save(),
         }
@@ -110,7 +110,7 @@ impl LogCopy {
         LogCopy {
             disk,
             dir,
-            generation: 0,
+            revision: 0,
             segments: BTreeMap::new(),
         }
     }
@@ -130,7 +130,7 @@ impl LogCopy {
 
     fn copy_of(&self, log: &LogSnapshot, listed: &Listed) -> Option<&Copied> {
         let copied = self.segments.get(&listed.offsets.start)?;
-        (self.generation == log.generation && copied.files.ptr_eq(&listed.files)).then_some(copied)
+        (self.revision == log.revision && copied.files.ptr_eq(&listed.files)).then_some(copied)
     }
 
     /// Durably copies at most `bytes_max` more bytes of batches, and returns their number. Ends early at a file that
@@ -183,7 +183,7 @@ impl LogCopy {
             remove_segment_files(&*self.disk, &self.dir, base)?;
         }
         self.segments.retain(|base, _| current.binary_search(base).is_ok());
-        self.generation = log.generation;
+        self.revision = log.revision;
         Ok(())
     }
 

@@ -27,7 +27,7 @@ use crate::log::Log;
 use crate::resume;
 use crate::segment::Segment;
 
-/// The generation and the end offset of the last flush job that synced a log.
+/// The revision and the end offset of the last flush job that synced a log.
 type LastSync = Option<(u64, Offset)>;
 
 /// State shared by the log and its jobs on other threads.
@@ -39,7 +39,7 @@ pub(crate) struct Shared {
     failure: AtomicU8,
     /// Counts truncations. Flushes and compactions that began before a truncation are ignored after it. Each log of this
     /// process begins at another number, so that nothing of a former log of the same partition counts.
-    generation: AtomicU64,
+    revision: AtomicU64,
     /// Counts truncations and compactions, which make earlier file positions invalid.
     layout: AtomicU64,
     /// The directory has entries that may not be durable.
@@ -60,7 +60,7 @@ impl Shared {
         Shared {
             syncing: Mutex::default(),
             failure: AtomicU8::new(0),
-            generation: AtomicU64::new(NEXT_LOG.fetch_add(1 << 32, Ordering::Relaxed)),
+            revision: AtomicU64::new(NEXT_LOG.fetch_add(1 << 32, Ordering::Relaxed)),
             layout: AtomicU64::new(0),
             dir_dirty: AtomicBool::new(false),
             epochs_saved: AtomicU64::new(0),
@@ -100,14 +100,14 @@ impl Shared {
         let _ = self.failure.fetch_update(Ordering::AcqRel, Ordering::Acquire, mild);
     }
 
-    pub fn generation(&self) -> u64 {
-        self.generation.load(Ordering::Acquire)
+    pub fn revision(&self) -> u64 {
+        self.revision.load(Ordering::Acquire)
     }
 
     /// Waits for a job that is storing a resume point.
-    pub fn next_generation(&self) {
+    pub fn next_revision(&self) {
         let _guard = self.resume_points.lock();
-        self.generation.fetch_add(1, Ordering::AcqRel);
+        self.revision.fetch_add(1, Ordering::AcqRel);
         self.next_layout();
     }
 
@@ -185,7 +185,7 @@ pub struct FlushJob {
     to: Offset,
     /// Unflushed bytes below `to`.
     bytes: u64,
-    generation: u64,
+    revision: u64,
 }
 
 /// The result of a flush: the log below `offset` is on the disk.
@@ -195,7 +195,7 @@ pub struct FlushedTo {
     /// The number of syncs.
     pub syncs: u32,
     bytes: u64,
-    generation: u64,
+    revision: u64,
 }
 
 impl FlushJob {
@@ -214,19 +214,19 @@ impl FlushJob {
             offset: self.to,
             syncs,
             bytes: self.bytes,
-            generation: self.generation,
+            revision: self.revision,
         };
         // The log was truncated in the meantime: its files have changed, and the result will be ignored.
-        if self.generation != self.shared.generation() {
+        if self.revision != self.shared.revision() {
             return Ok(done(0));
         }
         // A later job has overtaken this one in the queue, and has synced the same files.
-        if last_sync.is_some_and(|(generation, to)| generation == self.generation && to > self.to) {
+        if last_sync.is_some_and(|(revision, to)| revision == self.revision && to > self.to) {
             return Ok(done(0));
         }
         match self.sync() {
             Ok(syncs) => {
-                *last_sync = Some((self.generation, self.to));
+                *last_sync = Some((self.revision, self.to));
                 Ok(done(syncs))
             }
             Err(error) => {
@@ -313,7 +313,7 @@ impl Log {
             epochs: behind.then(|| self.epochs_to_save()),
             to: self.log_end_offset(),
             bytes: self.unflushed_bytes,
-            generation: self.shared.generation(),
+            revision: self.shared.revision(),
         })
     }
 
@@ -326,7 +326,7 @@ impl Log {
 
     /// Applies the result of a flush. A result from before a truncation is ignored.
     pub fn flush_done(&mut self, flushed: FlushedTo) {
-        if flushed.generation != self.shared.generation() || flushed.offset <= self.flushed {
+        if flushed.revision != self.shared.revision() || flushed.offset <= self.flushed {
             return;
         }
         self.unflushed_bytes = self.unflushed_bytes.saturating_sub(flushed.bytes);
@@ -349,7 +349,7 @@ impl Log {
             tracing::warn!(%error, "writing the last batches of a released log failed");
         }
         let _guard = self.shared.lock_syncs();
-        self.shared.next_generation();
+        self.shared.next_revision();
     }
 
     /// Flushes on the calling thread, which waits for the disk. Returns the number of syncs.

@@ -44,7 +44,7 @@ impl Log {
         self.write_deferred()?;
         self.probe()?;
         self.shared.fail(Failure::Flush);
-        self.shared.next_generation();
+        self.shared.next_revision();
         Ok(self.shared.failed_cut.get().copied().unwrap_or(self.log_end_offset()))
     }
 

@@ -138,7 +138,7 @@ impl Log {
         // Retention and compaction may change a closed segment at any time.
         (point.base == self.active().base).then(|| ResumeJob {
             shared: Arc::downgrade(&self.shared),
-            generation: self.shared.generation(),
+            revision: self.shared.revision(),
             disk: Arc::clone(&self.disk),
             dir: Arc::clone(&self.dir),
             files: Arc::clone(&self.active().files),
@@ -147,7 +147,7 @@ impl Log {
         })
     }
 
-    /// MUST precede a truncation to `end`, after the generation has changed.
+    /// MUST precede a truncation to `end`, after the revision has changed.
     pub(crate) fn forget_resume_point_above(&mut self, end: Offset) -> Result<(), DiskError> {
         self.resume = ByKind::default();
         for (kind, stored) in ResumeKind::ALL.into_iter().zip(&mut *self.shared.resume_points.lock()) {
@@ -180,7 +180,7 @@ impl Log {
 #[derive(Debug)]
 pub struct ResumeJob {
     shared: Weak<Shared>,
-    generation: u64,
+    revision: u64,
     disk: Arc<dyn Disk>,
     dir: Arc<Path>,
     files: Arc<SegmentFiles>,
@@ -221,7 +221,7 @@ impl ResumeJob {
             if count > synced {
                 let kept = self.keep_entries(&shared, part, synced);
                 // A truncation may have shortened or removed the index.
-                if shared.generation() != self.generation && matches!(kept, Err(ResumeError::File(_))) {
+                if shared.revision() != self.revision && matches!(kept, Err(ResumeError::File(_))) {
                     return Ok(());
                 }
                 kept?;
@@ -229,7 +229,7 @@ impl ResumeJob {
         }
         let new = self.point.summary();
         let stored = &mut shared.resume_points.lock()[self.kind as usize];
-        let is_current = shared.generation() == self.generation && shared.failure().is_none();
+        let is_current = shared.revision() == self.revision && shared.failure().is_none();
         if !is_current || stored.is_some_and(|stored| stored.end >= new.end) {
             return Ok(());
         }
@@ -255,7 +255,7 @@ impl ResumeJob {
 
     fn sync_index(&self, shared: &Shared, part: Part) -> Result<(), ResumeError> {
         let _guard = shared.lock_syncs();
-        if shared.generation() != self.generation {
+        if shared.revision() != self.revision {
             return Ok(());
         }
         self.open(part)?

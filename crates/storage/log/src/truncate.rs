@@ -68,7 +68,7 @@ impl Log {
         let (keep, place) = self.cut_at(offset)?;
         let shared = self.shared.clone();
         let _guard = shared.lock_syncs();
-        shared.next_generation();
+        shared.next_revision();
         let end = place.end;
         self.cut(keep, place).inspect_err(|_| shared.fail_cut(end))?;
         shared.mend();
@@ -144,7 +144,7 @@ impl Log {
         }
         let shared = self.shared.clone();
         let _guard = shared.lock_syncs();
-        shared.next_generation();
+        shared.next_revision();
         self.start_again(offset, snapshot)
             .inspect_err(|_| shared.fail_cut(Offset(0)))?;
         shared.mend();
@@ -196,7 +196,7 @@ impl Log {
             self.active_mut().seal()?;
         }
         let _guard = shared.lock_syncs();
-        shared.next_generation();
+        shared.next_revision();
         for segment in &self.segments {
             if segment.end > self.flushed || !segment.are_indexes_durable() {
                 sync_all(segment).inspect_err(|_| shared.fail(Failure::Flush))?;

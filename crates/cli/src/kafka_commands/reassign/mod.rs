@@ -53,7 +53,7 @@ pub struct Args {
     #[arg(long, conflicts_with_all = ["generate", "execute", "list"])]
     preserve_throttles: bool,
     #[command(flatten)]
-    generation: Generation,
+    generate_options: GenerateOptions,
     #[command(flatten)]
     execution: Execution,
     /// How long to wait until the moves between log directories have started.
@@ -63,7 +63,7 @@ pub struct Args {
 
 #[derive(clap::Args)]
 #[group(conflicts_with_all = ["execute", "verify", "cancel", "list"])]
-struct Generation {
+struct GenerateOptions {
     /// The topics for --generate, as in {"version":1,"topics":[{"topic":"orders"}]}.
     #[arg(long, value_name = "FILE")]
     topics_to_move_json_file: Option<PathBuf>,
@@ -113,8 +113,8 @@ async fn perform(args: &Args) -> Result<(), Failure> {
         .map(file::read_assignment)
         .transpose()?;
     let admin = args.connection.admin().await?;
-    if let Some(path) = &args.generation.topics_to_move_json_file {
-        return Ok(generate(&admin, path, &args.generation).await?);
+    if let Some(path) = &args.generate_options.topics_to_move_json_file {
+        return Ok(generate(&admin, path, &args.generate_options).await?);
     }
     let Some(wanted) = wanted else {
         return list(&admin).await;
@@ -158,7 +158,7 @@ async fn list(admin: &Admin) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn generate(admin: &Admin, path: &Path, args: &Generation) -> anyhow::Result<()> {
+async fn generate(admin: &Admin, path: &Path, args: &GenerateOptions) -> anyhow::Result<()> {
     let listed = ensure_distinct(&args.broker_list, "Broker list contains duplicate entries:")?;
     let topics = file::read_topics(path)?;
     let mut current = all_replicas(admin).await?;

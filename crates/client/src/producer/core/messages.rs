@@ -8,7 +8,7 @@ use bytes::Bytes;
 use klamm_record::{BuildError, Header};
 use klamm_types::{ErrorCode, NodeId, Offset, PartitionId, Timestamp, TopicId};
 
-use super::{Generation, Identity, PartitionAnswer, RequestId};
+use super::{Identity, PartitionAnswer, RequestId, TransactionVersion};
 use crate::consumer::TopicPartition;
 use crate::metadata::Cluster;
 use crate::producer::error::ProduceError;
@@ -69,7 +69,7 @@ pub(in crate::producer) struct Request {
     pub node: NodeId,
     pub parts: Vec<Part>,
     /// The protocol of the transaction that the batches belong to.
-    pub generation: Option<Generation>,
+    pub transaction_version: Option<TransactionVersion>,
 }
 
 /// A batch within a request.

@@ -39,8 +39,8 @@ use crate::net::backoff::Backoff;
 pub(super) use answers::PartitionAnswer;
 pub(super) use messages::*;
 use queue::{Meta, Open, Queue, Sealed};
-pub(super) use transaction::Generation;
 use transaction::Transaction;
+pub(super) use transaction::TransactionVersion;
 
 /// The longest back-off between attempts to connect to a broker.
 const DIAL_BACKOFF_MAX: Duration = Duration::from_secs(1);

@@ -226,12 +226,15 @@ impl<T: Clone> Core<T> {
                 },
             );
             self.mark_begun();
-            let generation = self.transaction.as_ref().map(|transaction| transaction.generation);
+            let transaction_version = self
+                .transaction
+                .as_ref()
+                .map(|transaction| transaction.transaction_version);
             effects.push(Effect::Send(Request {
                 id,
                 node,
                 parts,
-                generation,
+                transaction_version,
             }));
         }
     }

@@ -12,13 +12,13 @@ use crate::consumer::TopicPartition;
 use crate::producer::error::{self, ProduceError};
 use crate::producer::transaction::TransactionError;
 
-/// Kafka's generations of the transaction protocol.
+/// Kafka's versions of the transaction protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::producer) enum Generation {
+pub(in crate::producer) enum TransactionVersion {
     /// The producer tells the coordinator which partitions it writes to, and keeps its epoch.
-    First,
+    V1,
     /// KIP-890: brokers tell the coordinator, and each transaction has an epoch of its own.
-    Second,
+    V2,
     /// There is no transaction: the epoch only fences earlier producers. Otherwise the producer does the same, so it never
     /// takes another epoch by itself, and sends nothing after a failure.
     Outside,
@@ -27,8 +27,8 @@ pub(in crate::producer) enum Generation {
 /// The open transaction.
 #[derive(Clone, Debug)]
 pub(super) struct Transaction {
-    pub generation: Generation,
-    /// The queues of the partitions that are part of it. Only for the first generation.
+    pub transaction_version: TransactionVersion,
+    /// The queues of the partitions that are part of it. Only for transaction version 1.
     added: BTreeSet<usize>,
     /// The queues whose partitions the coordinator is asked to add.
     adding: Vec<usize>,
@@ -42,19 +42,19 @@ pub(super) struct Transaction {
 impl Transaction {
     /// Whether there really is one.
     pub fn is_real(&self) -> bool {
-        self.generation != Generation::Outside
+        self.transaction_version != TransactionVersion::Outside
     }
 }
 
 impl<T: Clone> Core<T> {
     /// Begins a transaction. The one before has ended, so no batch is unresolved.
-    pub fn begin(&mut self, identity: Identity, generation: Generation) {
+    pub fn begin(&mut self, identity: Identity, transaction_version: TransactionVersion) {
         if self.identity != IdentityState::Known(identity) {
             self.identity = IdentityState::Known(identity);
             self.queues.iter_mut().for_each(Queue::begin_anew);
         }
         self.transaction = Some(Transaction {
-            generation,
+            transaction_version,
             added: BTreeSet::new(),
             adding: Vec::new(),
             begun: false,
@@ -145,7 +145,9 @@ impl<T: Clone> Core<T> {
     /// Whether a batch may be sent to the partition of this queue.
     pub(super) fn is_added(&self, slot: usize) -> bool {
         match &self.transaction {
-            Some(transaction) if transaction.generation == Generation::First => transaction.added.contains(&slot),
+            Some(transaction) if transaction.transaction_version == TransactionVersion::V1 => {
+                transaction.added.contains(&slot)
+            }
             _ => true,
         }
     }

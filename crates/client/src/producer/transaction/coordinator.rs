@@ -19,10 +19,10 @@ use crate::consumer::TopicPartition;
 use crate::consumer::group::{CoordinatorKind, FoundCoordinator, find_coordinator_of};
 use crate::error::RequestError;
 use crate::net::Connection;
-use crate::producer::core::{Generation, Identity};
+use crate::producer::core::{Identity, TransactionVersion};
 
-/// The level of the feature `transaction.version` from which on producers use the second generation.
-const SECOND_GENERATION_LEVEL: i16 = 2;
+/// The level of the feature `transaction.version` from which on producers use transaction version 2.
+const TRANSACTION_V2_LEVEL: i16 = 2;
 /// A cluster that completes the transaction before needs only some milliseconds.
 const RETRY_FIRST: Duration = Duration::from_millis(2);
 
@@ -64,18 +64,21 @@ impl Coordinator {
 
     /// Registers the producer. This aborts the open transaction of an earlier one and fences it.
     #[inline(never)]
-    pub fn init(&self, current: Option<Identity>) -> BoxFuture<'_, Result<(Identity, Generation), TransactionError>> {
+    pub fn init(
+        &self,
+        current: Option<Identity>,
+    ) -> BoxFuture<'_, Result<(Identity, TransactionVersion), TransactionError>> {
         Box::pin(async move {
             let attempt = |connection: Connection| async move {
-                // An epoch that was given for one generation is valid in both, so it's enough to choose here.
-                let generation = match connection.versions().transaction_level() {
-                    SECOND_GENERATION_LEVEL.. => Generation::Second,
-                    _ => Generation::First,
+                // An epoch that was given for one version is valid in both, so it's enough to choose here.
+                let transaction_version = match connection.versions().transaction_level() {
+                    TRANSACTION_V2_LEVEL.. => TransactionVersion::V2,
+                    _ => TransactionVersion::V1,
                 };
                 let timeout = self.timeout();
                 let asked = requests::init(&connection, &self.id, self.transaction_timeout, current, timeout);
                 let (code, identity) = asked.await?;
-                Ok((code, (identity, generation)))
+                Ok((code, (identity, transaction_version)))
             };
             Ok(self.call(Step::Init, self.own(), attempt).await?)
         })
@@ -96,18 +99,18 @@ impl Coordinator {
     pub(super) fn commit_offsets<'a>(
         &'a self,
         identity: Identity,
-        generation: Generation,
+        transaction_version: TransactionVersion,
         commit: &'a GroupOffsets,
     ) -> BoxFuture<'a, Result<(), TransactionError>> {
         Box::pin(async move {
             let group_id = commit.group.group_id.as_str();
-            if generation == Generation::First {
+            if transaction_version == TransactionVersion::V1 {
                 let attempt = |connection: Connection| async move {
                     requests::add_offsets(&connection, &self.id, identity, group_id, self.timeout()).await
                 };
                 self.call(Step::AddOffsets, self.own(), attempt).await?;
             }
-            let producer = (identity, generation);
+            let producer = (identity, transaction_version);
             let attempt = |connection: Connection| async move {
                 requests::commit_offsets(&connection, &self.id, producer, commit, self.timeout()).await
             };
@@ -120,10 +123,10 @@ impl Coordinator {
     pub(super) async fn end(
         &self,
         identity: Identity,
-        generation: Generation,
+        transaction_version: TransactionVersion,
         committed: bool,
     ) -> Result<Identity, Failure> {
-        let producer = (identity, generation);
+        let producer = (identity, transaction_version);
         let attempt = |connection: Connection| async move {
             requests::end(&connection, &self.id, producer, committed, self.timeout()).await
         };

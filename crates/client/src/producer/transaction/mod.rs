@@ -19,7 +19,7 @@ use futures_util::future::BoxFuture;
 
 use self::requests::GroupOffsets;
 use super::Producer;
-use super::core::{Generation, Identity};
+use super::core::{Identity, TransactionVersion};
 use super::error::SendError;
 use super::record::{DeliveryFuture, ProducerRecord};
 use super::task::Shared;
@@ -72,7 +72,7 @@ pub struct TransactionalProducer {
     producer: Producer,
     coordinator: Arc<Coordinator>,
     identity: Identity,
-    generation: Generation,
+    transaction_version: TransactionVersion,
     stage: Stage,
     /// The next transaction needs a new epoch.
     renew: bool,
@@ -86,13 +86,13 @@ impl TransactionalProducer {
         config.validate()?;
         let coordinator = Coordinator::new(client.clone(), config.transactional_id, config.transaction_timeout);
         let coordinator = Arc::new(coordinator);
-        let (identity, generation) = coordinator.init(None).await?;
+        let (identity, transaction_version) = coordinator.init(None).await?;
         let producer = Producer::start_with(client, config.producer, Some(Arc::clone(&coordinator)));
         Ok(TransactionalProducer {
             producer: producer.map_err(TransactionError::Config)?,
             coordinator,
             identity,
-            generation,
+            transaction_version,
             stage: Stage::Ended,
             renew: false,
         })
@@ -116,10 +116,13 @@ impl TransactionalProducer {
         self.finish().await?;
         if self.renew {
             let renewed = self.coordinator.init(Some(self.identity)).await;
-            (self.identity, self.generation) = renewed.inspect_err(|failure| self.stop_if_needed(failure))?;
+            (self.identity, self.transaction_version) = renewed.inspect_err(|failure| self.stop_if_needed(failure))?;
             self.renew = false;
         }
-        self.producer.shared.core().begin(self.identity, self.generation);
+        self.producer
+            .shared
+            .core()
+            .begin(self.identity, self.transaction_version);
         self.stage = Stage::Open;
         Ok(Transaction { producer: self })
     }
@@ -174,7 +177,11 @@ impl TransactionalProducer {
             if begun {
                 let asked_before = matches!(self.stage, Stage::Ending(_));
                 self.stage = Stage::Ending(outcome);
-                match self.coordinator.end(self.identity, self.generation, committed).await {
+                match self
+                    .coordinator
+                    .end(self.identity, self.transaction_version, committed)
+                    .await
+                {
                     Ok(identity) => {
                         // A new identity begins with new sequence numbers anyway.
                         self.renew = identity == self.identity && self.producer.shared.core().needs_new_epoch();
@@ -271,7 +278,7 @@ impl Transaction<'_> {
             producer,
             coordinator,
             identity,
-            generation,
+            transaction_version,
             ..
         } = &*self.producer;
         let mut addition = Addition {
@@ -283,7 +290,9 @@ impl Transaction<'_> {
                 Ok(commit) if commit.offsets.is_empty() => Ok(()),
                 Ok(commit) => {
                     producer.shared.core().mark_begun();
-                    coordinator.commit_offsets(*identity, *generation, &commit).await
+                    coordinator
+                        .commit_offsets(*identity, *transaction_version, &commit)
+                        .await
                 }
                 Err(failure) => Err(failure),
             };

@@ -14,14 +14,14 @@ use super::judge::{Step, decisive};
 use crate::consumer::{CommittedOffset, GroupMembership, TopicPartition};
 use crate::error::{RequestError, code_from_wire};
 use crate::net::Connection;
-use crate::producer::core::{Generation, Identity};
+use crate::producer::core::{Identity, TransactionVersion};
 
 /// Later versions are for brokers.
 const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
 /// Later versions of TxnOffsetCommit identify topics by id instead of by name.
 const COMMIT_OFFSETS_VERSION_MAX: i16 = 5;
 /// From this version on EndTxn gives the next transaction an epoch, and TxnOffsetCommit adds the group by itself.
-const SECOND_GENERATION_FROM: i16 = 5;
+const TRANSACTION_V2_FROM: i16 = 5;
 /// The first version that names the member of the group.
 const MEMBER_VERSION: i16 = 3;
 /// The first version in which a producer can ask for its next epoch.
@@ -30,10 +30,10 @@ const NEXT_EPOCH_VERSION: i16 = 3;
 /// The code of the answer, and what else is in it.
 pub(super) type Answered<T> = Result<(ErrorCode, T), RequestError>;
 
-fn version_max(generation: Generation) -> i16 {
-    match generation {
-        Generation::First => SECOND_GENERATION_FROM - 1,
-        Generation::Second | Generation::Outside => i16::MAX,
+fn version_max(transaction_version: TransactionVersion) -> i16 {
+    match transaction_version {
+        TransactionVersion::V1 => TRANSACTION_V2_FROM - 1,
+        TransactionVersion::V2 | TransactionVersion::Outside => i16::MAX,
     }
 }
 
@@ -120,7 +120,7 @@ pub(super) struct GroupOffsets {
 pub(super) async fn commit_offsets(
     connection: &Connection,
     id: &str,
-    (identity, generation): (Identity, Generation),
+    (identity, transaction_version): (Identity, TransactionVersion),
     commit: &GroupOffsets,
     timeout: Duration,
 ) -> Answered<()> {
@@ -147,7 +147,7 @@ pub(super) async fn commit_offsets(
         topics: topics.into_iter().map(topic).collect(),
         ..Default::default()
     };
-    let newest = version_max(generation).min(COMMIT_OFFSETS_VERSION_MAX);
+    let newest = version_max(transaction_version).min(COMMIT_OFFSETS_VERSION_MAX);
     let version = connection.version::<TxnOffsetCommitRequest<'_>>(newest)?;
     if version >= MEMBER_VERSION {
         request.generation_id_or_member_epoch = commit.group.generation;
@@ -165,7 +165,7 @@ pub(super) async fn commit_offsets(
 pub(super) async fn end(
     connection: &Connection,
     id: &str,
-    (identity, generation): (Identity, Generation),
+    (identity, transaction_version): (Identity, TransactionVersion),
     committed: bool,
     timeout: Duration,
 ) -> Answered<Identity> {
@@ -176,7 +176,7 @@ pub(super) async fn end(
         committed,
     };
     let reply = connection
-        .call_up_to(&request, version_max(generation), timeout)
+        .call_up_to(&request, version_max(transaction_version), timeout)
         .await?;
     let answer = reply.read::<EndTxnRequest<'_>>()?;
     let next = if answer.producer_id < 0 {

@@ -17,7 +17,7 @@ use crate::record::{Committed, EXPIRE_BY_RULE, Record};
 use crate::reply::{CommittedTopic, Reply};
 use crate::settings::Settings;
 use crate::topics::Topics;
-use crate::transactions::Generation;
+use crate::transactions::TransactionVersion;
 
 /// The leader epoch with which a mirror commits the offsets of another cluster, whose epochs mean nothing here. Clients
 /// read it as -1. The stored value distinguishes mirrored offsets from local commits.
@@ -58,8 +58,8 @@ pub fn commit_in_transaction(draft: &mut Draft<'_>, offsets: &Offsets, id: CallI
 }
 
 /// WriteTxnMarkers, for this partition: ends the producer's transaction in all its groups.
-pub fn end_transaction(offsets: &Offsets, id: CallId, (marker, generation): (Marker, Generation)) -> Decision {
-    let checked = offsets.staged().check_marker(&marker, generation);
+pub fn end_transaction(offsets: &Offsets, id: CallId, (marker, version): (Marker, TransactionVersion)) -> Decision {
+    let checked = offsets.staged().check_marker(&marker, version);
     Decision {
         changes: checked.map(|()| Change::EndTransaction(marker)).into_iter().collect(),
         replies: vec![(id, Reply::EndTransaction(checked.err().unwrap_or(ErrorCode::None)))],

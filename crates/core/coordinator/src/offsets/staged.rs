@@ -10,7 +10,7 @@ use klamm_types::{ErrorCode, ProducerEpoch, ProducerId};
 
 use crate::batch::{Marker, Outcome, Producer};
 use crate::record::Committed;
-use crate::transactions::Generation;
+use crate::transactions::TransactionVersion;
 
 /// How many producers without an open transaction are remembered, so that their late requests are refused. Not fewer than
 /// the leader of the partition remembers: it would refuse what is accepted here, which ends the shard.
@@ -67,12 +67,12 @@ impl Staged {
     }
 
     /// Whether the marker ends the producer's newest transaction, as far as this shard knows.
-    pub fn check_marker(&self, marker: &Marker, generation: Generation) -> Result<(), ErrorCode> {
+    pub fn check_marker(&self, marker: &Marker, transaction_version: TransactionVersion) -> Result<(), ErrorCode> {
         let writer = self.writers.get(&marker.producer.id);
-        // In the second generation, a marker has a higher epoch than its transaction. With the same epoch it is a repeated
+        // In transaction version 2, a marker has a higher epoch than its transaction. With the same epoch it is a repeated
         // one of the transaction before.
         let is_late = |writer: &Writer| !writer.groups.is_empty() && writer.epoch == marker.producer.epoch;
-        if generation == Generation::Second && writer.is_some_and(is_late) {
+        if transaction_version == TransactionVersion::V2 && writer.is_some_and(is_late) {
             return Err(ErrorCode::InvalidProducerEpoch);
         }
         if writer.is_some_and(|writer| writer.coordinator_epoch > marker.coordinator_epoch) {

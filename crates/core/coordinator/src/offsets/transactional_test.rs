@@ -13,7 +13,7 @@ use crate::logged::Logged;
 use crate::reply::Reply;
 use crate::settings::Settings;
 use crate::shard::{At, Shard};
-use crate::transactions::Generation;
+use crate::transactions::TransactionVersion;
 
 /// A shard and its log.
 struct Served {
@@ -88,11 +88,11 @@ impl Served {
     }
 
     fn end(&mut self, marker: Marker) -> ErrorCode {
-        self.end_in(Generation::First, marker)
+        self.end_in(TransactionVersion::V1, marker)
     }
 
-    fn end_in(&mut self, generation: Generation, marker: Marker) -> ErrorCode {
-        match self.ask(Call::EndTransaction(marker, generation)) {
+    fn end_in(&mut self, version: TransactionVersion, marker: Marker) -> ErrorCode {
+        match self.ask(Call::EndTransaction(marker, version)) {
             Reply::EndTransaction(error) => error,
             other => panic!("{other:?}"),
         }
@@ -207,7 +207,7 @@ fn an_outdated_producer_and_an_outdated_coordinator_are_refused() {
     assert_eq!(served.fetched(Stability::Any), (-1, FINE));
 }
 
-/// In the first generation the epoch stays, so only the order of events tells that the transaction is over.
+/// In transaction version 1 the epoch stays, so only the order of events tells that the transaction is over.
 #[test]
 fn a_commit_that_is_overtaken_by_the_marker_is_refused() {
     let own = producer(1, 0);
@@ -317,22 +317,22 @@ fn an_offset_does_not_expire_while_a_transaction_replaces_it() {
     assert_eq!(served.fetched(Stability::Any), (-1, FINE));
 }
 
-/// In the second generation the next transaction has the epoch of the marker before.
+/// In transaction version 2 the next transaction has the epoch of the marker before.
 #[test]
 fn a_repeated_marker_does_not_end_the_next_transaction() {
     let mut served = Served::new();
     served.stage(producer(1, 0), 5);
     let first = marker(producer(1, 1), Outcome::Commit);
-    assert_eq!(served.end_in(Generation::Second, first), FINE);
-    assert_eq!(served.end_in(Generation::Second, first), FINE, "nothing is open");
+    assert_eq!(served.end_in(TransactionVersion::V2, first), FINE);
+    assert_eq!(served.end_in(TransactionVersion::V2, first), FINE, "nothing is open");
     served.stage(producer(1, 1), 10);
     assert_eq!(
-        served.end_in(Generation::Second, first),
+        served.end_in(TransactionVersion::V2, first),
         ErrorCode::InvalidProducerEpoch
     );
     assert_eq!(served.fetched(Stability::Any), (5, FINE));
     assert_eq!(
-        served.end_in(Generation::Second, marker(producer(1, 2), Outcome::Commit)),
+        served.end_in(TransactionVersion::V2, marker(producer(1, 2), Outcome::Commit)),
         FINE
     );
     assert_eq!(served.fetched(Stability::Any), (10, FINE));

@@ -1,11 +1,11 @@
-//! A transactional producer that reads, writes and commits offsets, in either generation of the protocol.
+//! A transactional producer that reads, writes and commits offsets, in either version of the protocol.
 
 use klamm_types::ErrorCode;
 
 use crate::batch::{Outcome, Producer};
 use crate::call::{Call, CommitInTransaction, CommitOffsets};
 use crate::offsets::testing::{partition, simple};
-use crate::transactions::{self, AddPartitions, End, Generation, Init, Partitions};
+use crate::transactions::{self, AddPartitions, End, Init, Partitions, TransactionVersion};
 
 /// The partitions that every transaction writes to.
 pub const PARTITIONS: [i32; 2] = [0, 1];
@@ -39,7 +39,7 @@ pub enum Request {
 pub struct Client {
     /// Its transactional id, and the group that it commits for.
     pub id: String,
-    pub generation: Generation,
+    pub transaction_version: TransactionVersion,
     pub step: Step,
     pub own: Producer,
     pub transaction: u64,
@@ -73,14 +73,14 @@ impl Client {
                 current: Producer::NONE,
                 version: 5,
             }),
-            // In the second generation the brokers that are written to make this call.
+            // In transaction version 2 the brokers that are written to make this call.
             Step::Add => {
                 let partitions = Partitions::from([("orders".to_owned(), PARTITIONS.into())]);
                 let call = AddPartitions {
                     id: id.clone(),
                     producer: self.own,
                     partitions,
-                    generation: self.generation,
+                    transaction_version: self.transaction_version,
                     version: 3,
                     connection: None,
                 };
@@ -90,7 +90,11 @@ impl Client {
                 id,
                 producer: self.own,
                 outcome: self.outcome,
-                version: if self.generation == Generation::Second { 5 } else { 4 },
+                version: if self.transaction_version == TransactionVersion::V2 {
+                    5
+                } else {
+                    4
+                },
                 connection: None,
             }),
             Step::Write(index) => {

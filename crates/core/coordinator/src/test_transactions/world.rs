@@ -20,7 +20,7 @@ use crate::serving::Told;
 use crate::settings::Settings;
 use crate::shard::{At, Event, Shard};
 use crate::testing::topics;
-use crate::transactions::{self, Effect, Generation, MarkerAnswer, MarkersAnswered};
+use crate::transactions::{self, Effect, MarkerAnswer, MarkersAnswered, TransactionVersion};
 
 /// How long a producer waits for an answer. By then the call was carried out or is lost.
 const PATIENCE: Duration = Duration::from_secs(8);
@@ -49,7 +49,7 @@ enum Happening {
     Marker {
         run: i32,
         id: String,
-        marker: (Marker, Generation),
+        marker: (Marker, TransactionVersion),
         topic: String,
         partition: i32,
     },
@@ -154,14 +154,14 @@ impl World {
             counts: Counts::default(),
         };
         for id in IDS.into_iter().cycle().take(2 * IDS.len()) {
-            let generation = if world.random.random_bool(0.5) {
-                Generation::First
+            let transaction_version = if world.random.random_bool(0.5) {
+                TransactionVersion::V1
             } else {
-                Generation::Second
+                TransactionVersion::V2
             };
             world.clients.push(Client {
                 id: id.to_owned(),
-                generation,
+                transaction_version,
                 step: Step::Init,
                 own: Producer::NONE,
                 transaction: 0,
@@ -292,8 +292,8 @@ impl World {
         let Some(request) = self.clients[client].request() else {
             return;
         };
-        // Requests of the second generation can come twice, and late. In the first they carry nothing that tells.
-        let may_double = self.clients[client].generation == Generation::Second;
+        // Requests of transaction version 2 can come twice, and late. In version 1 they carry nothing that tells.
+        let may_double = self.clients[client].transaction_version == TransactionVersion::V2;
         let arrives = |request| Happening::Request {
             client,
             ticket,
@@ -311,7 +311,7 @@ impl World {
     }
 
     fn requested(&mut self, client: usize, ticket: u64, request: Request) {
-        let is_first = self.clients[client].generation == Generation::First;
+        let is_first = self.clients[client].transaction_version == TransactionVersion::V1;
         match request {
             Request::ToTransactions(call) => {
                 while self.transactions.serving.shard().needs_producer_ids() {
@@ -345,7 +345,7 @@ impl World {
         }
     }
 
-    /// In the first generation, leaders ask the coordinator whether the producer's transaction is open.
+    /// In transaction version 1, leaders ask the coordinator whether the producer's transaction is open.
     fn is_open(&self, client: usize, producer: Producer) -> bool {
         let transaction = self.transactions.serving.shard().transaction(&self.clients[client].id);
         transaction.is_some_and(|found| found.producer == producer && found.state == transactions::State::Ongoing)

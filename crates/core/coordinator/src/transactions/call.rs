@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use klamm_types::ErrorCode;
 
-use super::{Generation, Partitions, State};
+use super::{Partitions, State, TransactionVersion};
 use crate::batch::{Marker, Outcome, Producer};
 use crate::call::CallId;
 use crate::record::partition_for;
@@ -44,8 +44,8 @@ pub struct AddPartitions {
     pub id: String,
     pub producer: Producer,
     pub partitions: Partitions,
-    /// [`Generation::Second`] if a broker asks because of a producer's batch.
-    pub generation: Generation,
+    /// [`TransactionVersion::V2`] if a broker asks because of a producer's batch.
+    pub transaction_version: TransactionVersion,
     /// From version 2 on there is an error of its own for fenced producers, in AddOffsetsToTxn too.
     pub version: i16,
     /// See [`End::connection`].
@@ -77,7 +77,7 @@ pub struct End {
     pub id: String,
     pub producer: Producer,
     pub outcome: Outcome,
-    /// From version 5 on the second generation.
+    /// From version 5 on transaction version 2.
     pub version: i16,
     /// The client's connection to this broker, if the request came over one. A newer connection has a higher number.
     pub connection: Option<u64>,
@@ -147,7 +147,7 @@ pub enum Effect {
     WriteMarkers {
         id: String,
         marker: Marker,
-        generation: Generation,
+        transaction_version: TransactionVersion,
         partitions: Partitions,
         /// When the transaction began. Topics that were deleted since then need the marker too.
         started_ms: i64,

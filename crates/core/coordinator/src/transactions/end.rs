@@ -1,10 +1,10 @@
-//! EndTxn, in both generations.
+//! EndTxn, in both versions.
 //!
-//! A repeated call is recognised by what it names. In the first generation the state tells: the same outcome is
+//! A repeated call is recognised by what it names. In transaction version 1 the state tells: the same outcome is
 //! answered again, the other one refused. In the second the first call has raised the epoch, so a repetition names the
 //! epoch before, or the producer id before if its epochs were used up.
 //!
-//! A call of the first generation does not name its transaction, so a delayed call could end the next one. A producer
+//! A call of transaction version 1 does not name its transaction, so a delayed call could end the next one. A producer
 //! gives up on a call only by reconnecting, though, so the delayed call arrives on an older connection and is refused.
 //!
 //! | state | same outcome | other outcome |
@@ -12,16 +12,16 @@
 //! | Ongoing | prepared | prepared |
 //! | PrepareCommit, PrepareAbort | waits | INVALID_TXN_STATE |
 //! | CompleteCommit, CompleteAbort, repeated | the same answer | INVALID_TXN_STATE |
-//! | Empty; second generation: also complete, not repeated | abort: raises the epoch | commit: INVALID_TXN_STATE |
+//! | Empty; transaction version 2: also complete, not repeated | abort: raises the epoch | commit: INVALID_TXN_STATE |
 
 use klamm_types::{ErrorCode, ProducerEpoch, ProducerId};
 
 use super::draft::{Draft, Refusal};
-use super::{EPOCH_MAX, End, Generation, Reply, State, Transaction, markers};
+use super::{EPOCH_MAX, End, Reply, State, Transaction, TransactionVersion, markers};
 use crate::batch::Outcome;
 
-/// EndTxn belongs to the second generation from this version on.
-const SECOND_GENERATION: i16 = 5;
+/// EndTxn belongs to transaction version 2 from this version on.
+const TRANSACTION_V2: i16 = 5;
 
 /// How the call relates to the state of its transactional id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,22 +39,24 @@ pub fn end(draft: &mut Draft<'_>, call: &End) -> Result<Reply, Refusal> {
     draft.wait_for_end_before(call.producer)?;
     let transaction = draft.entry.transaction.as_ref();
     let transaction = transaction.ok_or(ErrorCode::InvalidProducerIdMapping)?;
-    let (sent, generation) = if call.version >= SECOND_GENERATION {
-        (second_sent(transaction, call)?, Generation::Second)
+    let (sent, transaction_version) = if call.version >= TRANSACTION_V2 {
+        (second_sent(transaction, call)?, TransactionVersion::V2)
     } else {
-        (first_sent(transaction, call)?, Generation::First)
+        (first_sent(transaction, call)?, TransactionVersion::V1)
     };
     let ended_so = match transaction.state {
         State::PrepareCommit | State::CompleteCommit => Some(Outcome::Commit),
         State::PrepareAbort | State::CompleteAbort => Some(Outcome::Abort),
         State::Empty | State::Ongoing | State::PrepareEpochFence => None,
     };
-    let is_stale = generation == Generation::First && call.connection < draft.entry.progress.connection;
+    let is_stale = transaction_version == TransactionVersion::V1 && call.connection < draft.entry.progress.connection;
     match transaction.state {
         State::Ongoing if is_stale => return Err(End::STALE_CONNECTION.into()),
         State::Ongoing => {}
         State::PrepareEpochFence => return Err(Refusal::Wait),
-        State::PrepareCommit | State::PrepareAbort if sent == Sent::Now && generation == Generation::Second => {
+        State::PrepareCommit | State::PrepareAbort
+            if sent == Sent::Now && transaction_version == TransactionVersion::V2 =>
+        {
             // The call is about the next transaction.
             return Err(Refusal::Wait);
         }
@@ -68,13 +70,14 @@ pub fn end(draft: &mut Draft<'_>, call: &End) -> Result<Reply, Refusal> {
             };
         }
         State::Empty | State::CompleteCommit | State::CompleteAbort
-            if sent == Sent::Now && generation == Generation::Second && call.outcome == Outcome::Abort => {}
+            if sent == Sent::Now && transaction_version == TransactionVersion::V2 && call.outcome == Outcome::Abort => {
+        }
         _ => return Err(ErrorCode::InvalidTxnState.into()),
     }
-    prepare(draft, call, generation)
+    prepare(draft, call, transaction_version)
 }
 
-/// In the first generation a call that names the present epoch may be a repetition, as epochs stay the same.
+/// In transaction version 1 a call that names the present epoch may be a repetition, as epochs stay the same.
 fn first_sent(transaction: &Transaction, call: &End) -> Result<Sent, ErrorCode> {
     if transaction.producer.id != call.producer.id {
         return Err(ErrorCode::InvalidProducerIdMapping);
@@ -88,8 +91,8 @@ fn first_sent(transaction: &Transaction, call: &End) -> Result<Sent, ErrorCode> 
 
 fn second_sent(transaction: &Transaction, call: &End) -> Result<Sent, ErrorCode> {
     let (known, named) = (transaction.producer, call.producer);
-    // A producer of the first generation has got the epoch after that of the one before it by InitProducerId.
-    let may_repeat = transaction.generation == Generation::Second
+    // A producer of transaction version 1 has got the epoch after that of the one before it by InitProducerId.
+    let may_repeat = transaction.transaction_version == TransactionVersion::V2
         && matches!(
             transaction.state,
             State::PrepareCommit | State::PrepareAbort | State::CompleteCommit | State::CompleteAbort
@@ -111,9 +114,9 @@ fn second_sent(transaction: &Transaction, call: &End) -> Result<Sent, ErrorCode>
     }
 }
 
-fn prepare(draft: &mut Draft<'_>, call: &End, generation: Generation) -> Result<Reply, Refusal> {
+fn prepare(draft: &mut Draft<'_>, call: &End, transaction_version: TransactionVersion) -> Result<Reply, Refusal> {
     let is_last_epoch = call.producer.epoch >= EPOCH_MAX;
-    let next_id = if generation == Generation::Second && is_last_epoch {
+    let next_id = if transaction_version == TransactionVersion::V2 && is_last_epoch {
         draft.new_producer_id()?
     } else {
         ProducerId::NONE
@@ -122,12 +125,12 @@ fn prepare(draft: &mut Draft<'_>, call: &End, generation: Generation) -> Result<
     let Some(transaction) = &mut draft.entry.transaction else {
         return Err(ErrorCode::InvalidProducerIdMapping.into());
     };
-    transaction.generation = generation;
+    transaction.transaction_version = transaction_version;
     if transaction.state != State::Ongoing {
         transaction.started_ms = now;
     }
     let mut next = transaction.producer;
-    if generation == Generation::Second {
+    if transaction_version == TransactionVersion::V2 {
         transaction.last_epoch = transaction.producer.epoch;
         transaction.producer.epoch.0 += 1;
         transaction.next_id = next_id;

@@ -3,7 +3,7 @@
 use klamm_types::{ErrorCode, ProducerEpoch, ProducerId};
 
 use super::draft::{Draft, Refusal};
-use super::{EPOCH_MAX, Generation, Init, Partitions, Reply, State, Transaction, markers};
+use super::{EPOCH_MAX, Init, Partitions, Reply, State, Transaction, TransactionVersion, markers};
 use crate::batch::Producer;
 
 pub fn init(draft: &mut Draft<'_>, call: &Init) -> Result<Reply, Refusal> {
@@ -87,7 +87,7 @@ fn next_producer(draft: &mut Draft<'_>, call: &Init, is_new: bool) -> Result<Pro
         partitions: Partitions::new(),
         updated_ms: draft.ground.at.wall.0,
         started_ms: -1,
-        generation: before.map_or(Generation::First, |before| before.generation),
+        transaction_version: before.map_or(TransactionVersion::V1, |before| before.transaction_version),
     });
     Ok(producer)
 }

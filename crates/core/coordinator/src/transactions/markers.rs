@@ -8,7 +8,7 @@ use klamm_types::{ErrorCode, Moment, ProducerEpoch, ProducerId};
 
 use super::draft::{Draft, Entry, Progress};
 use super::partitions::contains;
-use super::{Effect, Generation, MarkerAnswer, MarkersAnswered, Partitions, Settings, State, Transaction};
+use super::{Effect, MarkerAnswer, MarkersAnswered, Partitions, Settings, State, Transaction, TransactionVersion};
 use crate::batch::{Marker, Outcome};
 use crate::shard::At;
 
@@ -19,7 +19,7 @@ pub fn fence(draft: &mut Draft<'_>, last_epoch: ProducerEpoch) {
         transaction.producer.epoch.0 = transaction.producer.epoch.0.saturating_add(1);
         transaction.last_epoch = last_epoch;
         // Its marker has a higher epoch than its batches.
-        transaction.generation = Generation::Second;
+        transaction.transaction_version = TransactionVersion::V2;
     }
     prepare(draft, Outcome::Abort);
 }
@@ -57,7 +57,7 @@ fn ask_for_markers(draft: &mut Draft<'_>, partitions: Partitions) {
                 _ => Outcome::Abort,
             },
         },
-        generation: transaction.generation,
+        transaction_version: transaction.transaction_version,
         partitions,
         started_ms: transaction.started_ms,
     };

@@ -12,7 +12,7 @@
 //! partition ([`Effect::WriteMarkers`]) and reports each answer. Markers are asked for until all are written, also by
 //! the next coordinator.
 //!
-//! There are two generations of the protocol. In the first a producer keeps its epoch. In the second (KIP-890) each end
+//! There are two versions of the protocol. In the first a producer keeps its epoch. In the second (KIP-890) each end
 //! of a transaction raises it, so that late requests of earlier transactions are refused.
 //!
 //! A call that finds the last transaction still ending is parked until it is complete. Only after
@@ -63,7 +63,7 @@ pub struct Settings {
     pub id_expiration: Duration,
     /// How long a call waits for the transaction before it to end.
     pub patience: Duration,
-    /// How many calls of one transactional id may wait. In the second generation brokers call for the partitions that
+    /// How many calls of one transactional id may wait. In transaction version 2 brokers call for the partitions that
     /// they lead, several times if the producer's batches arrive one after the other.
     pub parked_max: usize,
     /// The pause before a marker that could not be written is sent again.
@@ -130,14 +130,14 @@ impl State {
     }
 }
 
-/// The generation of the protocol that the producer speaks.
+/// The version of the protocol that the producer speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Generation {
+pub enum TransactionVersion {
     /// The producer adds partitions itself, and keeps its epoch.
     #[default]
-    First,
+    V1,
     /// KIP-890: brokers add partitions, and each end of a transaction raises the epoch.
-    Second,
+    V2,
 }
 
 /// What the coordinator knows of a transactional id.
@@ -158,7 +158,7 @@ pub struct Transaction {
     pub updated_ms: i64,
     /// -1: there has been no transaction yet.
     pub started_ms: i64,
-    pub generation: Generation,
+    pub transaction_version: TransactionVersion,
 }
 
 impl Transaction {

@@ -16,7 +16,7 @@ pub fn add(draft: &mut Draft<'_>, call: &AddPartitions) -> Result<Reply, Refusal
         State::Empty | State::CompleteCommit | State::CompleteAbort if each(&call.partitions).next().is_some() => {
             transaction.state = State::Ongoing;
             transaction.started_ms = now;
-            transaction.generation = call.generation;
+            transaction.transaction_version = call.transaction_version;
         }
         State::Empty | State::CompleteCommit | State::CompleteAbort => {}
     }

@@ -8,12 +8,12 @@ use klamm_wire::{
     encode_record_key, encode_record_value, record_type,
 };
 
-use super::{Generation, Partitions, State, Transaction};
+use super::{Partitions, State, Transaction, TransactionVersion};
 use crate::batch::Producer;
 use crate::record::Unreadable;
 
 /// Kafka's numbers for the version of the protocol that a client speaks.
-const SECOND_GENERATION: i16 = 2;
+const TRANSACTION_V2: i16 = 2;
 
 /// The state of a transactional id. `None` is a tombstone: the id has expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ fn value_to_bytes(transaction: &Transaction) -> Result<Bytes, EncodeError> {
         topic,
         partition_ids: ids.iter().copied().collect(),
     });
-    let is_second = transaction.generation == Generation::Second;
+    let is_second = transaction.transaction_version == TransactionVersion::V2;
     let value = TransactionLogValue {
         producer_id: transaction.producer.id.0,
         previous_producer_id: transaction.previous_id.0,
@@ -67,10 +67,10 @@ fn value_to_bytes(transaction: &Transaction) -> Result<Bytes, EncodeError> {
         transaction_partitions: (transaction.state != State::Empty).then(|| partitions.collect()),
         transaction_last_update_timestamp_ms: transaction.updated_ms,
         transaction_start_timestamp_ms: transaction.started_ms,
-        client_transaction_version: if is_second { SECOND_GENERATION } else { 0 },
+        client_transaction_version: if is_second { TRANSACTION_V2 } else { 0 },
         ..TransactionLogValue::default()
     };
-    // Old tools of Kafka read only version 0. It has no fields for the second generation and for other producer ids.
+    // Old tools of Kafka read only version 0. It has no fields for transaction version 2 and for other producer ids.
     let needs_fields = is_second || transaction.previous_id.0 >= 0 || transaction.next_id.0 >= 0;
     encode_record_value(&value, i16::from(needs_fields))
 }
@@ -96,9 +96,9 @@ fn value_from_bytes(bytes: &Bytes) -> Result<Transaction, Unreadable> {
         partitions,
         updated_ms: value.transaction_last_update_timestamp_ms,
         started_ms: value.transaction_start_timestamp_ms,
-        generation: match value.client_transaction_version {
-            SECOND_GENERATION.. => Generation::Second,
-            _ => Generation::First,
+        transaction_version: match value.client_transaction_version {
+            TRANSACTION_V2.. => TransactionVersion::V2,
+            _ => TransactionVersion::V1,
         },
     })
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use klamm_types::{ErrorCode, Moment, ProducerEpoch, ProducerId, Timestamp};
 
 use super::{
-    AddPartitions, Call, Change, Effect, End, Event, Generation, Init, MarkerAnswer, MarkersAnswered, Partitions,
-    Record, Reply, Settings, Shard, State, partitions,
+    AddPartitions, Call, Change, Effect, End, Event, Init, MarkerAnswer, MarkersAnswered, Partitions, Record, Reply,
+    Settings, Shard, State, TransactionVersion, partitions,
 };
 use crate::batch::{BatchKind, Outcome, Producer};
 use crate::call::CallId;
@@ -206,7 +206,7 @@ pub fn add(producer: Producer, partitions: &[i32]) -> Call {
         id: "t".into(),
         producer,
         partitions: topic(partitions),
-        generation: Generation::First,
+        transaction_version: TransactionVersion::V1,
         version: 3,
         connection: None,
     })

@@ -6,8 +6,8 @@ use klamm_types::{ErrorCode, ProducerEpoch, ProducerId};
 
 use super::testing::{Bench, WALL, add, end, init, producer, topic};
 use super::{
-    AddPartitions, Call, Change, End, Event, Generation, Init, Listed, MarkerAnswer, Record, Reply, Settings, State,
-    Transaction, TransactionFilter, Verify,
+    AddPartitions, Call, Change, End, Event, Init, Listed, MarkerAnswer, Record, Reply, Settings, State, Transaction,
+    TransactionFilter, TransactionVersion, Verify,
 };
 use crate::batch::Outcome::{Abort, Commit};
 use crate::batch::{Outcome, Producer};
@@ -33,7 +33,7 @@ fn in_state(state: State, of: Producer, change: impl FnOnce(&mut Transaction)) -
         },
         updated_ms: WALL,
         started_ms: WALL,
-        generation: Generation::First,
+        transaction_version: TransactionVersion::V1,
     };
     change(&mut transaction);
     bench.log.push(Record {
@@ -45,7 +45,7 @@ fn in_state(state: State, of: Producer, change: impl FnOnce(&mut Transaction)) -
 }
 
 #[test]
-fn a_transaction_of_the_first_generation_keeps_its_epoch() {
+fn a_transaction_of_version_1_keeps_its_epoch() {
     let mut bench = Bench::new();
     let (error, own) = bench.init(NEW);
     assert_eq!((error, own), (ErrorCode::None, producer(101, 0)));
@@ -81,7 +81,7 @@ fn an_end_from_an_abandoned_connection_does_not_end_the_next_transaction() {
 }
 
 #[test]
-fn a_transaction_of_the_second_generation_raises_the_epoch() {
+fn a_transaction_of_version_2_raises_the_epoch() {
     let mut bench = Bench::new();
     let (_, own) = bench.init(NEW);
     bench.add(own);
@@ -101,7 +101,7 @@ fn a_transaction_of_the_second_generation_raises_the_epoch() {
 fn the_end_of_a_transaction_by_state() {
     use ErrorCode::{InvalidProducerIdMapping, InvalidTxnState, None as Fine, ProducerFenced};
     let table = [
-        // First generation: version 4.
+        // Transaction version 1: request version 4.
         (State::Empty, 5, 4, Commit, Some(InvalidTxnState)),
         (State::Empty, 5, 4, Abort, Some(InvalidTxnState)),
         (State::Ongoing, 5, 4, Commit, Some(Fine)),
@@ -116,7 +116,7 @@ fn the_end_of_a_transaction_by_state() {
         (State::CompleteCommit, 5, 4, Abort, Some(InvalidTxnState)),
         (State::CompleteAbort, 5, 4, Abort, Some(Fine)),
         (State::CompleteAbort, 5, 4, Commit, Some(InvalidTxnState)),
-        // Second generation: a repetition names the epoch before.
+        // Transaction version 2: a repetition names the epoch before.
         (State::Empty, 5, 5, Commit, Some(InvalidTxnState)),
         (State::Empty, 5, 5, Abort, Some(Fine)),
         (State::Ongoing, 5, 5, Commit, Some(Fine)),
@@ -136,10 +136,10 @@ fn the_end_of_a_transaction_by_state() {
     for (state, epoch, version, outcome, expected) in table {
         let case = format!("{state:?}, epoch {epoch}, version {version}, {outcome:?}");
         let mut bench = in_state(state, producer(7, 5), |transaction| {
-            transaction.generation = if version == 5 {
-                Generation::Second
+            transaction.transaction_version = if version == 5 {
+                TransactionVersion::V2
             } else {
-                Generation::First
+                TransactionVersion::V1
             };
         });
         let id = bench.call(end(producer(7, epoch), outcome, version));
@@ -436,9 +436,11 @@ fn a_transaction_is_described() {
 /// Every field but the one that is not stored, in both versions of the record.
 #[test]
 fn records_come_back_from_bytes() {
-    for (generation, version) in [(Generation::First, 0), (Generation::Second, 1)] {
+    for (transaction_version, version) in [(TransactionVersion::V1, 0), (TransactionVersion::V2, 1)] {
         for state in State::ALL {
-            let bench = in_state(state, producer(7, 5), |transaction| transaction.generation = generation);
+            let bench = in_state(state, producer(7, 5), |transaction| {
+                transaction.transaction_version = transaction_version
+            });
             let record = bench.log[0].clone();
             let (key, value) = record.to_bytes().unwrap();
             assert_eq!(value.as_ref().unwrap()[..2], [0, version]);

@@ -65,9 +65,9 @@ fn a_topic_without_partitions_is_no_part_of_a_transaction() {
     assert_eq!(bench.state(), State::CompleteCommit);
 }
 
-/// Its epoch is the one after that of the producer before it, which speaks the second generation.
+/// Its epoch is the one after that of the producer before it, which speaks transaction version 2.
 #[test]
-fn the_epoch_of_a_producer_of_the_first_generation_is_not_given_to_the_one_before_it() {
+fn the_epoch_of_a_producer_of_version_1_is_not_given_to_the_one_before_it() {
     let mut bench = Bench::new();
     let (_, old) = bench.init(NEW);
     let (_, own) = bench.init(NEW);

@@ -17,7 +17,7 @@ use super::leadership::read_partition;
 use super::mirrors::partitions_of;
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use super::registration::LEADER_EPOCH_MAX;
-use crate::image::{Generation, Image, TierPointer, TierPurge, disabled_record, tier_record};
+use crate::image::{BucketGeneration, Image, TierPointer, TierPurge, disabled_record, tier_record};
 
 /// The longest URL of a bucket, and the longest key.
 pub(super) const KEY_BYTES_MAX: usize = 1024;
@@ -33,7 +33,7 @@ pub(super) fn ensure_generation(overlay: &mut Overlay) {
 }
 
 fn begin_generation(overlay: &mut Overlay, ancestors: Vec<Uuid>, claim: String) {
-    let generation = Generation {
+    let generation = BucketGeneration {
         id: Uuid::from_u128(overlay.random_u128()),
         ancestors,
         created_at: overlay.now(),
@@ -71,7 +71,7 @@ pub(super) fn begin_on_empty_bucket(overlay: &mut Overlay) {
 /// A partition without a pointer may have got one that the recovered metadata lack.
 fn require_adoption(overlay: &mut Overlay, topic: TopicId) {
     // Metadata from before the cluster had a bucket name no earlier generation, but the bucket may have one.
-    let parent = overlay.image().generation().and_then(Generation::parent);
+    let parent = overlay.image().generation().and_then(BucketGeneration::parent);
     let stale = TierPointer {
         revision: 1,
         generation: parent.unwrap_or(Uuid::ZERO),

@@ -45,7 +45,7 @@ pub use obstacles::WriteObstacle;
 pub use setup::{CLUSTER_NAME_BYTES_MAX, InitialItem};
 pub use snapshot::SnapshotError;
 pub(crate) use snapshot::partition_message;
-pub use tiers::{Generation, TierPointer, TierPurge};
+pub use tiers::{BucketGeneration, TierPointer, TierPurge};
 pub(crate) use tiers::{disabled_record, tier_record};
 pub use validate::Violation;
 

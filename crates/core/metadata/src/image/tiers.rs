@@ -14,7 +14,7 @@ use crate::decide::mix;
 
 /// The random id under which a cluster writes to its bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Generation {
+pub struct BucketGeneration {
     pub id: Uuid,
     /// The generations that quorum recoveries have ended, newest first. Their objects belong to this cluster.
     pub ancestors: Vec<Uuid>,
@@ -64,7 +64,7 @@ pub(super) type Pointers = BTreeMap<PartitionId, Arc<TierPointer>>;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Tiers {
-    pub generation: Option<Generation>,
+    pub generation: Option<BucketGeneration>,
     pub pointers: Arc<BTreeMap<TopicId, Arc<Pointers>>>,
     /// The highest tiered end at which each partition's tiering was disabled.
     pub disabled_ends: Arc<BTreeMap<TopicPartition, Offset>>,
@@ -114,7 +114,7 @@ pub(crate) fn disabled_record(key: TopicPartition, end: Offset) -> Record {
     })
 }
 
-impl Generation {
+impl BucketGeneration {
     pub fn parent(&self) -> Option<Uuid> {
         self.ancestors.first().copied()
     }
@@ -133,9 +133,9 @@ impl Generation {
         }
     }
 
-    pub(super) fn from_message(message: &schema::Generation) -> Result<Generation, BadField> {
+    pub(super) fn from_message(message: &schema::Generation) -> Result<BucketGeneration, BadField> {
         let read = |bytes: &Bytes| uuid("ancestors", bytes);
-        Ok(Generation {
+        Ok(BucketGeneration {
             id: uuid("id", &message.id)?,
             ancestors: message.ancestors.iter().map(read).collect::<Result<_, _>>()?,
             created_at: Timestamp(message.created_at_ms),
@@ -236,13 +236,13 @@ impl TierPurge {
 
 impl Image {
     /// `None` until a broker with a bucket has registered.
-    pub fn generation(&self) -> Option<&Generation> {
+    pub fn generation(&self) -> Option<&BucketGeneration> {
         self.tiers.generation.as_ref()
     }
 
     /// The generations whose objects belong to this cluster, newest first.
     pub fn own_generations(&self) -> Vec<Uuid> {
-        self.generation().map(Generation::lineage).unwrap_or_default()
+        self.generation().map(BucketGeneration::lineage).unwrap_or_default()
     }
 
     /// The topics that read another cluster's objects, with the size of those objects. Deleted topics count too.

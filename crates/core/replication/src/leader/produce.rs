@@ -10,7 +10,7 @@ use klamm_types::{ErrorCode, LogStartOffset, Moment, Offset, ProducerEpoch, Prod
 
 use super::Leader;
 use crate::effect::{self, Effect, ProduceError, Produced};
-use crate::event::{Acks, Generation, Origin, Produce, RequestId};
+use crate::event::{Acks, Origin, Produce, RequestId, TransactionVersion};
 use crate::producers::Verdict;
 use crate::replica::Context;
 
@@ -113,15 +113,19 @@ impl Leader {
         let header = produce.batch.header();
         let producers = &ctx.log.producers;
         let known = producers.get(header.producer_id);
-        // A producer of the second generation begins each transaction with sequence 0.
+        // A producer of transaction version 2 begins each transaction with sequence 0.
         let begins_late = match produce.origin {
             Origin::Client => false,
-            Origin::Transaction(generation) => generation == Generation::Second && header.base_sequence != Sequence(0),
-            Origin::Marker { generation, .. } => {
+            Origin::Transaction(transaction_version) => {
+                transaction_version == TransactionVersion::V2 && header.base_sequence != Sequence(0)
+            }
+            Origin::Marker {
+                transaction_version, ..
+            } => {
                 let Some(marker) = EndTxnMarker::from_batch(&produce.batch) else {
                     return Verdict::Refuse(ErrorCode::InvalidRecord);
                 };
-                let checked = producers.check_marker(header, marker, generation);
+                let checked = producers.check_marker(header, marker, transaction_version);
                 return checked.map_or_else(Verdict::Refuse, |()| Verdict::Append);
             }
             Origin::Coordinator { .. } => {

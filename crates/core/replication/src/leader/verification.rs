@@ -15,7 +15,7 @@ use klamm_types::{ErrorCode, Moment, ProducerEpoch, ProducerId};
 
 use super::Leader;
 use crate::effect::{Effect, VerifyTransaction};
-use crate::event::{Generation, Origin, Produce, TransactionVerified, VerificationAttempt};
+use crate::event::{Origin, Produce, TransactionVerified, TransactionVersion, VerificationAttempt};
 use crate::producers::{BATCHES_REMEMBERED, Verdict};
 use crate::replica::Context;
 
@@ -29,7 +29,7 @@ const BYTES_MAX: usize = 16 << 20;
 struct Held {
     attempt: VerificationAttempt,
     epoch: ProducerEpoch,
-    generation: Generation,
+    transaction_version: TransactionVersion,
     deadline: Moment,
     batches: VecDeque<Produce>,
 }
@@ -70,7 +70,7 @@ impl Leader {
     /// Holds a batch back if the coordinator must be asked first, or if earlier batches of its producer wait. Returns
     /// the batch if it need not wait.
     pub(super) fn hold_unverified(&mut self, ctx: &mut Context<'_>, produce: Produce) -> Option<Produce> {
-        let Origin::Transaction(generation) = produce.origin else {
+        let Origin::Transaction(transaction_version) = produce.origin else {
             return Some(produce);
         };
         let header = produce.batch.header();
@@ -98,7 +98,7 @@ impl Leader {
         let held = Held {
             attempt: VerificationAttempt(0),
             epoch,
-            generation,
+            transaction_version,
             deadline: ctx.now.moment + WAIT_MAX,
             batches: VecDeque::from([produce]),
         };
@@ -129,7 +129,7 @@ impl Leader {
                 request: first.request,
                 producer_id: producer,
                 producer_epoch: held.epoch,
-                generation: held.generation,
+                transaction_version: held.transaction_version,
             }));
         }
     }
@@ -141,7 +141,7 @@ impl Leader {
             return;
         };
         if let Err(code) = answer.result {
-            let code = told_to_producer(code, held.generation);
+            let code = told_to_producer(code, held.transaction_version);
             self.refuse_held(ctx, producer, code);
             return;
         }
@@ -172,16 +172,18 @@ impl Leader {
     }
 }
 
-/// The producer's view of an error of the coordinator. Producers of the first generation retry only after errors that
+/// The producer's view of an error of the coordinator. Producers of transaction version 1 retry only after errors that
 /// they know from Produce.
-fn told_to_producer(code: ErrorCode, generation: Generation) -> ErrorCode {
+fn told_to_producer(code: ErrorCode, transaction_version: TransactionVersion) -> ErrorCode {
     match code {
         ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable
         | ErrorCode::NotCoordinator
         | ErrorCode::NetworkException
         | ErrorCode::RequestTimedOut => ErrorCode::NotEnoughReplicas,
-        ErrorCode::ConcurrentTransactions if generation == Generation::First => ErrorCode::NotEnoughReplicas,
+        ErrorCode::ConcurrentTransactions if transaction_version == TransactionVersion::V1 => {
+            ErrorCode::NotEnoughReplicas
+        }
         code => code,
     }
 }

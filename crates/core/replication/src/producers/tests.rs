@@ -8,7 +8,7 @@ use klamm_record::{
 use klamm_types::{ErrorCode, HighWatermark, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 use proptest::prelude::*;
 
-use crate::Generation;
+use crate::TransactionVersion;
 
 use super::{BATCHES_REMEMBERED, ProducerTable, SnapshotError, Verdict};
 
@@ -295,32 +295,32 @@ fn a_snapshot_is_of_version_two_only_for_transactions() {
 
 #[test]
 fn a_marker_ends_only_its_own_transaction() {
-    let check = |table: &ProducerTable, epoch, coordinator, generation| {
+    let check = |table: &ProducerTable, epoch, coordinator, transaction_version| {
         let batch = marker(7, epoch, TxnResult::Abort, coordinator, 50);
         let marker = EndTxnMarker::from_batch(&batch).unwrap();
-        table.check_marker(batch.header(), marker, generation)
+        table.check_marker(batch.header(), marker, transaction_version)
     };
     let mut table = ProducerTable::default();
-    assert_eq!(check(&table, 0, 4, Generation::First), Ok(()), "nothing is known");
+    assert_eq!(check(&table, 0, 4, TransactionVersion::V1), Ok(()), "nothing is known");
     table.replay(&in_transaction(7, 3, 0, 0), Timestamp(0));
     table.replay(&marker(7, 4, TxnResult::Commit, 5, 1), Timestamp(0));
     assert_eq!(
-        check(&table, 4, 5, Generation::Second),
+        check(&table, 4, 5, TransactionVersion::V2),
         Ok(()),
         "repeated, and harmless"
     );
     table.replay(&in_transaction(7, 4, 0, 2), Timestamp(0));
     let fenced = Err(ErrorCode::InvalidProducerEpoch);
-    assert_eq!(check(&table, 3, 5, Generation::First), fenced);
+    assert_eq!(check(&table, 3, 5, TransactionVersion::V1), fenced);
     assert_eq!(
-        check(&table, 4, 5, Generation::Second),
+        check(&table, 4, 5, TransactionVersion::V2),
         fenced,
         "of the transaction before"
     );
     let old_coordinator = Err(ErrorCode::TransactionCoordinatorFenced);
-    assert_eq!(check(&table, 4, 4, Generation::First), old_coordinator);
-    assert_eq!(check(&table, 4, 5, Generation::First), Ok(()));
-    assert_eq!(check(&table, 5, 5, Generation::Second), Ok(()));
+    assert_eq!(check(&table, 4, 4, TransactionVersion::V1), old_coordinator);
+    assert_eq!(check(&table, 4, 5, TransactionVersion::V1), Ok(()));
+    assert_eq!(check(&table, 5, 5, TransactionVersion::V2), Ok(()));
     table.replay(&marker(7, 3, TxnResult::Abort, 1, 3), Timestamp(0));
     let entry = table.get(ProducerId(7)).unwrap();
     let epochs = (entry.epoch, entry.coordinator_epoch);

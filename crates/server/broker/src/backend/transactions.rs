@@ -3,7 +3,7 @@
 use futures_util::future::BoxFuture;
 use klamm_coordinator::call::CommitOffsets;
 use klamm_coordinator::reply::CommittedTopic;
-use klamm_coordinator::transactions::{Call, Generation, Listed, Reply, TransactionFilter};
+use klamm_coordinator::transactions::{Call, Listed, Reply, TransactionFilter, TransactionVersion};
 use klamm_coordinator::{Marker, Producer};
 use klamm_types::{ErrorCode, NodeId, TopicPartition};
 
@@ -30,7 +30,7 @@ pub trait Transactions: Send + Sync {
     fn write_markers(
         &self,
         marker: Marker,
-        generation: Generation,
+        transaction_version: TransactionVersion,
         partitions: Vec<TopicPartition>,
     ) -> BoxFuture<'static, Vec<ErrorCode>>;
 }
@@ -40,8 +40,8 @@ pub trait Transactions: Send + Sync {
 pub struct TransactionalOffsets {
     pub transactional_id: String,
     pub producer: Producer,
-    /// In the second generation, the offsets are added to the transaction.
-    pub generation: Generation,
+    /// In transaction version 2, the offsets are added to the transaction.
+    pub transaction_version: TransactionVersion,
     /// As in an OffsetCommit of version 9.
     pub offsets: CommitOffsets,
 }

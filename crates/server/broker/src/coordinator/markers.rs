@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use klamm_coordinator::transactions::{Event, Generation, MarkerAnswer, MarkersAnswered, Partitions};
+use klamm_coordinator::transactions::{Event, MarkerAnswer, MarkersAnswered, Partitions, TransactionVersion};
 use klamm_coordinator::{Call, Marker, Reply, TopicsAge, batches};
 use klamm_metadata::Image;
 use klamm_types::{ErrorCode, NodeId, PartitionId, TopicPartition};
@@ -31,7 +31,7 @@ const CLOCK_SKEW_MS: i64 = 10_000;
 pub(super) struct Order {
     pub id: String,
     pub marker: Marker,
-    pub generation: Generation,
+    pub transaction_version: TransactionVersion,
     pub partitions: Partitions,
     pub started_ms: i64,
 }
@@ -169,11 +169,14 @@ async fn write_to_renamed(
 }
 
 async fn write_at(inner: &Inner, leader: NodeId, order: &Order, partitions: &[TopicPartition]) -> Vec<ErrorCode> {
-    let (marker, generation) = (order.marker, order.generation);
+    let (marker, transaction_version) = (order.marker, order.transaction_version);
     if leader == inner.node {
-        write(inner, marker, generation, partitions).await
+        write(inner, marker, transaction_version, partitions).await
     } else {
-        inner.peers.write_markers(leader, marker, generation, partitions).await
+        inner
+            .peers
+            .write_markers(leader, marker, transaction_version, partitions)
+            .await
     }
 }
 
@@ -211,25 +214,29 @@ fn sort(image: &Image, source: &Source, partitions: &Partitions) -> (BTreeMap<No
 pub(super) async fn write(
     inner: &Inner,
     marker: Marker,
-    generation: Generation,
+    transaction_version: TransactionVersion,
     partitions: &[TopicPartition],
 ) -> Vec<ErrorCode> {
     let image = inner.published.image();
     let offsets = image.topic_by_name(OFFSETS_TOPIC).map(|topic| topic.id);
     let written = partitions.iter().map(|&partition| async move {
         if Some(partition.topic) == offsets {
-            end_in_groups(inner, (marker, generation), partition.partition).await
+            end_in_groups(inner, (marker, transaction_version), partition.partition).await
         } else {
-            append(inner, marker, generation, partition).await
+            append(inner, marker, transaction_version, partition).await
         }
     });
     join_all(written).await
 }
 
-async fn end_in_groups(inner: &Inner, (marker, generation): (Marker, Generation), number: PartitionId) -> ErrorCode {
+async fn end_in_groups(
+    inner: &Inner,
+    (marker, transaction_version): (Marker, TransactionVersion),
+    number: PartitionId,
+) -> ErrorCode {
     let called = inner
         .groups
-        .call_partition(inner, number, Call::EndTransaction(marker, generation));
+        .call_partition(inner, number, Call::EndTransaction(marker, transaction_version));
     match tokio::time::timeout(MARKER_TIMEOUT, called).await {
         Ok(Ok(Reply::EndTransaction(code)) | Err(code)) => code,
         Ok(Ok(_)) => ErrorCode::UnknownServerError,
@@ -237,7 +244,12 @@ async fn end_in_groups(inner: &Inner, (marker, generation): (Marker, Generation)
     }
 }
 
-async fn append(inner: &Inner, marker: Marker, generation: Generation, partition: TopicPartition) -> ErrorCode {
+async fn append(
+    inner: &Inner,
+    marker: Marker,
+    transaction_version: TransactionVersion,
+    partition: TopicPartition,
+) -> ErrorCode {
     let wall = inner.partitions.clock().now().wall;
     let Ok(batch) = batches::build(klamm_coordinator::BatchKind::Marker(marker), &[], wall) else {
         return ErrorCode::InvalidRecord;
@@ -250,11 +262,11 @@ async fn append(inner: &Inner, marker: Marker, generation: Generation, partition
         transaction: None,
         sender: None,
     };
-    let generation = match generation {
-        Generation::First => klamm_replication::Generation::First,
-        Generation::Second => klamm_replication::Generation::Second,
+    let transaction_version = match transaction_version {
+        TransactionVersion::V1 => klamm_replication::TransactionVersion::V1,
+        TransactionVersion::V2 => klamm_replication::TransactionVersion::V2,
     };
-    let ticket = inner.partitions.append_marker(request, generation).await;
+    let ticket = inner.partitions.append_marker(request, transaction_version).await;
     ticket
         .wait()
         .await

@@ -263,10 +263,10 @@ impl Coordinators {
     pub async fn write_markers(
         &self,
         marker: Marker,
-        generation: txn::Generation,
+        transaction_version: txn::TransactionVersion,
         partitions: &[TopicPartition],
     ) -> Vec<ErrorCode> {
-        markers::write(&self.0, marker, generation, partitions).await
+        markers::write(&self.0, marker, transaction_version, partitions).await
     }
 
     /// Ends every shard. Open calls get NOT_COORDINATOR. Afterwards the partitions may be closed.

@@ -2,7 +2,7 @@
 
 use klamm_coordinator::call::CommitInTransaction;
 use klamm_coordinator::reply::CommittedTopic;
-use klamm_coordinator::transactions::{Generation, Partitions};
+use klamm_coordinator::transactions::{Partitions, TransactionVersion};
 use klamm_coordinator::{Call, Reply};
 use klamm_types::ErrorCode;
 
@@ -15,7 +15,7 @@ pub(super) async fn commit(inner: &Inner, asked: TransactionalOffsets) -> Result
     let TransactionalOffsets {
         transactional_id,
         producer,
-        generation,
+        transaction_version,
         offsets,
     } = asked;
     // Asked first: the transaction may end while its coordinator is asked.
@@ -30,13 +30,13 @@ pub(super) async fn commit(inner: &Inner, asked: TransactionalOffsets) -> Result
     let question = Question {
         id: transactional_id,
         producer,
-        generation,
+        transaction_version,
         partitions: Partitions::from([(OFFSETS_TOPIC.to_owned(), [number.0].into())]),
     };
     verification::ask(inner, &question).await?;
     let call = Call::CommitInTransaction(Box::new(CommitInTransaction {
         producer,
-        last_marker: (generation == Generation::First).then_some(last_marker),
+        last_marker: (transaction_version == TransactionVersion::V1).then_some(last_marker),
         offsets,
     }));
     match inner.groups.call_partition(inner, number, call).await? {

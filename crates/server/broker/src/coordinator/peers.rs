@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_coordinator::Marker;
-use klamm_coordinator::transactions::Generation;
+use klamm_coordinator::transactions::TransactionVersion;
 use klamm_proto::peer::v1 as proto;
 use klamm_proto::peer::v1::peer_client::PeerClient;
 use klamm_sharing::StoreRequest;
@@ -57,7 +57,7 @@ impl Peers {
         &self,
         leader: NodeId,
         marker: Marker,
-        generation: Generation,
+        transaction_version: TransactionVersion,
         partitions: &[TopicPartition],
     ) -> Vec<ErrorCode> {
         let request = proto::WriteMarkersRequest {
@@ -66,7 +66,7 @@ impl Peers {
             producer_epoch: i32::from(marker.producer.epoch.0),
             coordinator_epoch: marker.coordinator_epoch,
             commit: marker.outcome == klamm_coordinator::Outcome::Commit,
-            generation: generation_number(generation),
+            transaction_version: transaction_version_number(transaction_version),
             partitions: partitions.iter().map(partition_message).collect(),
         };
         let written = self.ask(leader, MARKERS_TIMEOUT, async |mut client| {
@@ -121,7 +121,7 @@ impl Peers {
             transactional_id: question.id.clone(),
             producer_id: question.producer.id.0,
             producer_epoch: i32::from(question.producer.epoch.0),
-            generation: generation_number(question.generation),
+            transaction_version: transaction_version_number(question.transaction_version),
             topics: topics.collect(),
         };
         let answered = self.ask(coordinator, VERIFY_TIMEOUT, async |mut client| {
@@ -232,10 +232,10 @@ fn partition_message(partition: &TopicPartition) -> proto::Partition {
     }
 }
 
-fn generation_number(generation: Generation) -> i32 {
-    match generation {
-        Generation::First => proto::Generation::First.into(),
-        Generation::Second => proto::Generation::Second.into(),
+fn transaction_version_number(transaction_version: TransactionVersion) -> i32 {
+    match transaction_version {
+        TransactionVersion::V1 => proto::TransactionVersion::V1.into(),
+        TransactionVersion::V2 => proto::TransactionVersion::V2.into(),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use klamm_coordinator::transactions::{Generation, Partitions};
+use klamm_coordinator::transactions::{Partitions, TransactionVersion};
 use klamm_coordinator::{Marker, Outcome, Producer};
 use klamm_proto::peer::v1 as proto;
 use klamm_proto::peer::v1::peer_server::{Peer, PeerServer};
@@ -65,8 +65,8 @@ impl Peer for PeerService {
                 Outcome::Abort
             },
         };
-        let generation = generation_of(request.generation());
-        let codes = markers::write(inner, marker, generation, &partitions).await;
+        let transaction_version = transaction_version_of(request.transaction_version());
+        let codes = markers::write(inner, marker, transaction_version, &partitions).await;
         Ok(Response::new(proto::WriteMarkersReply {
             error_codes: codes.into_iter().map(|code| i32::from(code.code())).collect(),
         }))
@@ -101,7 +101,7 @@ impl Peer for PeerService {
         }
         let question = Question {
             producer: producer_of(request.producer_id, request.producer_epoch)?,
-            generation: generation_of(request.generation()),
+            transaction_version: transaction_version_of(request.transaction_version()),
             id: request.transactional_id,
             partitions,
         };
@@ -156,9 +156,9 @@ fn producer_of(id: i64, epoch: i32) -> Result<Producer, Status> {
     })
 }
 
-fn generation_of(generation: proto::Generation) -> Generation {
-    match generation {
-        proto::Generation::First => Generation::First,
-        proto::Generation::Second => Generation::Second,
+fn transaction_version_of(transaction_version: proto::TransactionVersion) -> TransactionVersion {
+    match transaction_version {
+        proto::TransactionVersion::V1 => TransactionVersion::V1,
+        proto::TransactionVersion::V2 => TransactionVersion::V2,
     }
 }

@@ -11,7 +11,9 @@ use klamm_metadata_records::requests::controller_reply::Reply as ControllerReply
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_record::{BatchBuilder, BatchOptions, ProducerStamp};
 use klamm_types::{BrokerEpoch, Sequence, Timestamp};
-use txn::{AddPartitions, Call as TxnCall, End, Generation, Init, Partitions as Added, Reply as TxnReply, State};
+use txn::{
+    AddPartitions, Call as TxnCall, End, Init, Partitions as Added, Reply as TxnReply, State, TransactionVersion,
+};
 
 use super::tests::a_moment;
 use super::*;
@@ -146,7 +148,7 @@ impl Bench {
             id: "tx".to_owned(),
             producer,
             partitions: Added::from([("orders".to_owned(), [0].into())]),
-            generation: Generation::First,
+            transaction_version: TransactionVersion::V1,
             version: 3,
             connection: None,
         };
@@ -174,7 +176,7 @@ impl Bench {
         leader: i32,
         (producer, sequence): (Producer, i32),
         value: &str,
-        generation: klamm_replication::Generation,
+        transaction_version: klamm_replication::TransactionVersion,
     ) -> Result<(), PartitionError> {
         let mut batch = BatchBuilder::new(BatchOptions {
             producer: ProducerStamp {
@@ -194,7 +196,7 @@ impl Bench {
             timeout: Duration::from_secs(20),
             transaction: Some(Transaction {
                 transactional_id: "tx".into(),
-                generation,
+                transaction_version,
             }),
             sender: None,
         };
@@ -235,11 +237,11 @@ impl Bench {
     }
 }
 
-const FIRST: klamm_replication::Generation = klamm_replication::Generation::First;
-const SECOND: klamm_replication::Generation = klamm_replication::Generation::Second;
+const FIRST: klamm_replication::TransactionVersion = klamm_replication::TransactionVersion::V1;
+const SECOND: klamm_replication::TransactionVersion = klamm_replication::TransactionVersion::V2;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_producer_of_the_first_generation_adds_partitions_itself() {
+async fn a_producer_of_version_1_adds_partitions_itself() {
     let bench = Bench::new().await;
     let producer = bench.init().await;
     let early = bench.produce(1, (producer, 0), "early", FIRST).await.unwrap_err();
@@ -253,7 +255,7 @@ async fn a_producer_of_the_first_generation_adds_partitions_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn for_the_second_generation_the_leader_adds_its_partition() {
+async fn for_version_2_the_leader_adds_its_partition() {
     let bench = Bench::new().await;
     let mut producer = bench.init().await;
     for _ in 0..3 {

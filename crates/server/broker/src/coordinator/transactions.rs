@@ -219,7 +219,7 @@ impl Kind for Transactions {
         for Effect::WriteMarkers {
             id,
             marker,
-            generation,
+            transaction_version,
             partitions,
             started_ms,
         } in effects
@@ -227,7 +227,7 @@ impl Kind for Transactions {
             let order = Order {
                 id,
                 marker,
-                generation,
+                transaction_version,
                 partitions,
                 started_ms,
             };

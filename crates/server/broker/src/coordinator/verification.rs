@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use klamm_coordinator::Producer;
-use klamm_coordinator::transactions::{AddPartitions, Call, Generation, Partitions, Reply, Verify};
+use klamm_coordinator::transactions::{AddPartitions, Call, Partitions, Reply, TransactionVersion, Verify};
 use klamm_metadata::Image;
 use klamm_replication::VerificationAttempt;
 use klamm_types::{ErrorCode, PartitionId, TopicPartition};
@@ -23,12 +23,12 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The newest version of AddPartitionsToTxn, whose error codes are the most exact.
 const VERSION: i16 = 5;
 
-/// Do these partitions belong to the producer's open transaction? In the second generation, the coordinator adds them.
+/// Do these partitions belong to the producer's open transaction? In transaction version 2, the coordinator adds them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Question {
     pub id: String,
     pub producer: Producer,
-    pub generation: Generation,
+    pub transaction_version: TransactionVersion,
     pub partitions: Partitions,
 }
 
@@ -64,20 +64,20 @@ fn grouped(image: &Image, asked: Vec<Unverified>) -> Vec<(Question, Asking)> {
             id: one.producer_id,
             epoch: one.producer_epoch,
         };
-        let generation = match one.generation {
-            klamm_replication::Generation::First => Generation::First,
-            klamm_replication::Generation::Second => Generation::Second,
+        let transaction_version = match one.transaction_version {
+            klamm_replication::TransactionVersion::V1 => TransactionVersion::V1,
+            klamm_replication::TransactionVersion::V2 => TransactionVersion::V2,
         };
         let key = (
             one.transactional_id.to_string(),
             producer,
-            generation == Generation::Second,
+            transaction_version == TransactionVersion::V2,
         );
         let (question, asking) = questions.entry(key).or_insert_with(|| {
             let question = Question {
                 id: one.transactional_id.to_string(),
                 producer,
-                generation,
+                transaction_version,
                 partitions: Partitions::new(),
             };
             (question, Vec::new())
@@ -101,8 +101,9 @@ pub(super) async fn ask(inner: &Inner, question: &Question) -> Result<(), ErrorC
     let until = Instant::now() + PATIENCE;
     loop {
         let answer = ask_once(inner, question).await;
-        // In the second generation, the producer may go on before its last transaction has ended.
-        let is_ending = answer == Err(ErrorCode::ConcurrentTransactions) && question.generation == Generation::Second;
+        // In transaction version 2, the producer may go on before its last transaction has ended.
+        let is_ending =
+            answer == Err(ErrorCode::ConcurrentTransactions) && question.transaction_version == TransactionVersion::V2;
         let is_moving = matches!(
             answer,
             Err(ErrorCode::NotCoordinator
@@ -143,20 +144,20 @@ pub(super) async fn ask_here(inner: &Inner, question: &Question) -> Result<(), E
     let Question {
         id,
         producer,
-        generation,
+        transaction_version,
         partitions,
     } = question.clone();
-    let call = match generation {
-        Generation::First => Call::Verify(Verify {
+    let call = match transaction_version {
+        TransactionVersion::V1 => Call::Verify(Verify {
             id: id.clone(),
             producer,
             partitions,
         }),
-        Generation::Second => Call::AddPartitions(AddPartitions {
+        TransactionVersion::V2 => Call::AddPartitions(AddPartitions {
             id: id.clone(),
             producer,
             partitions,
-            generation,
+            transaction_version,
             version: VERSION,
             connection: None,
         }),

@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use klamm_metadata::Image;
-use klamm_metadata::image::Generation;
+use klamm_metadata::image::BucketGeneration;
 use klamm_metadata_records::requests::ClaimBucketRequest;
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
@@ -261,7 +261,7 @@ impl Tier {
     }
 }
 
-fn describe(image: &Image) -> Result<(&Generation, Root), TierError> {
+fn describe(image: &Image) -> Result<(&BucketGeneration, Root), TierError> {
     let (Some(generation), Some(cluster_id)) = (image.generation(), image.cluster_id()) else {
         let reason = image
             .lacks_bucket()

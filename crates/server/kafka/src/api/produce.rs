@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_broker::api::{self, Acks, Generation, PartitionError, ProduceError, Produced, Transaction};
+use klamm_broker::api::{self, Acks, PartitionError, ProduceError, Produced, Transaction, TransactionVersion};
 use klamm_broker::backend::ProduceTicket;
 use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
@@ -40,7 +40,7 @@ const ZSTD_FROM: i16 = 7;
 /// From this version on, clients know TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 11;
 /// From this version on, brokers add partitions to transactions.
-const SECOND_GENERATION_FROM: i16 = 12;
+const TRANSACTION_V2_FROM: i16 = 12;
 /// How long a refusal may wait for the metadata that name the next leader.
 const NEXT_LEADER_MAX: Duration = Duration::from_millis(100);
 /// The only client id that may write to internal topics.
@@ -79,10 +79,10 @@ pub(crate) async fn start(client: Arc<Client>, mut request: Request) -> Result<S
         timeout: Duration::from_millis(u64::try_from(produce.timeout_ms).unwrap_or(0)),
         transaction: produce.transactional_id.map(|id| Transaction {
             transactional_id: id.into(),
-            generation: if request.version >= SECOND_GENERATION_FROM {
-                Generation::Second
+            transaction_version: if request.version >= TRANSACTION_V2_FROM {
+                TransactionVersion::V2
             } else {
-                Generation::First
+                TransactionVersion::V1
             },
         }),
         refused: refused_as_a_whole(&produce, &access),

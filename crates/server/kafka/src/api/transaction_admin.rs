@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use klamm_broker::api::ActiveProducer;
 use klamm_coordinator::consumer::pattern::Pattern;
-use klamm_coordinator::transactions::{Call, Described, Generation, Listed, Reply, TransactionFilter};
+use klamm_coordinator::transactions::{Call, Described, Listed, Reply, TransactionFilter, TransactionVersion};
 use klamm_coordinator::{Marker, Outcome, Producer};
 use klamm_metadata::access::Operation;
 use klamm_metadata::image::Topic;
@@ -34,7 +34,7 @@ use super::limits::{check_partitions, distinct, filter_names, merge_topics};
 use super::transactions::producer;
 
 /// The version of transactions in which each of them has an epoch of its own.
-const SECOND_GENERATION: i8 = 2;
+const TRANSACTION_V2: i8 = 2;
 
 /// Ends transactions in partitions that this broker leads, whatever their coordinator says.
 pub(crate) async fn write_markers(client: &Client, request: &Request) -> Answer {
@@ -100,10 +100,10 @@ async fn write_marker<'a>(client: &Client, asked: &'a WritableTxnMarker<'_>) -> 
             Outcome::Abort
         },
     };
-    let generation = if asked.transaction_version >= SECOND_GENERATION {
-        Generation::Second
+    let transaction_version = if asked.transaction_version >= TRANSACTION_V2 {
+        TransactionVersion::V2
     } else {
-        Generation::First
+        TransactionVersion::V1
     };
     let image = client.image();
     let (mut codes, mut named, mut partitions) = (Codes::new(), Vec::new(), Vec::<TopicPartition>::new());
@@ -120,7 +120,7 @@ async fn write_marker<'a>(client: &Client, asked: &'a WritableTxnMarker<'_>) -> 
     }
     let written = client
         .transactions()
-        .write_markers(marker, generation, partitions)
+        .write_markers(marker, transaction_version, partitions)
         .await;
     for ((topic, number), code) in named.into_iter().zip(written) {
         codes.entry(topic).or_default().push((number, code));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use klamm_broker::backend::TransactionalOffsets;
 use klamm_coordinator::call::{CommitOffsets, CommitPartition, CommitTopic};
 use klamm_coordinator::reply::CommittedTopic;
-use klamm_coordinator::transactions::Generation;
+use klamm_coordinator::transactions::TransactionVersion;
 use klamm_metadata::access::Operation;
 use klamm_types::{ErrorCode, TopicId};
 use klamm_wire::txn_offset_commit_response::{TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic};
@@ -115,10 +115,10 @@ async fn commit_known(
     let offsets = TransactionalOffsets {
         transactional_id: asked.transactional_id.to_owned(),
         producer: producer(asked.producer_id, asked.producer_epoch),
-        generation: if version >= ADDS_FROM {
-            Generation::Second
+        transaction_version: if version >= ADDS_FROM {
+            TransactionVersion::V2
         } else {
-            Generation::First
+            TransactionVersion::V1
         },
         offsets: CommitOffsets {
             group: asked.group_id.to_owned(),

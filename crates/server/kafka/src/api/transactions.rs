@@ -1,13 +1,13 @@
 //! Transactions, as producers use them: InitProducerId (22) with a transactional id, AddPartitionsToTxn (24),
 //! AddOffsetsToTxn (25) and EndTxn (26).
 //!
-//! Producers of the first generation add partitions themselves. For those of the second, the leaders of the partitions do
+//! Producers of transaction version 1 add partitions themselves. For those of version 2, the leaders of the partitions do
 //! it.
 
 use std::collections::BTreeMap;
 
 use klamm_broker::coordinator::OFFSETS_TOPIC;
-use klamm_coordinator::transactions::{AddPartitions, Call, End, Generation, Init, Partitions, Reply, Verify};
+use klamm_coordinator::transactions::{AddPartitions, Call, End, Init, Partitions, Reply, TransactionVersion, Verify};
 use klamm_coordinator::{Outcome, Producer};
 use klamm_metadata::access::Operation;
 use klamm_types::{ErrorCode, ProducerEpoch, ProducerId};
@@ -131,10 +131,10 @@ async fn add_one(client: &Client, version: i16, asked: &AddPartitionsToTxnTransa
             id,
             producer,
             partitions,
-            generation: if version >= BATCHES_FROM {
-                Generation::Second
+            transaction_version: if version >= BATCHES_FROM {
+                TransactionVersion::V2
             } else {
-                Generation::First
+                TransactionVersion::V1
             },
             version,
             connection: Some(client.connection.0),
@@ -235,7 +235,7 @@ async fn add_group(client: &Client, version: i16, asked: &AddOffsetsToTxnRequest
         id: asked.transactional_id.to_owned(),
         producer: producer(asked.producer_id, asked.producer_epoch),
         partitions: Partitions::new(),
-        generation: Generation::First,
+        transaction_version: TransactionVersion::V1,
         version,
         connection: Some(client.connection.0),
     };

@@ -67,7 +67,7 @@ pub struct State {
     pub transaction_calls: Vec<transactions::Call>,
     pub transaction_replies: VecDeque<Result<transactions::Reply, ErrorCode>>,
     pub transactional_offsets: Vec<TransactionalOffsets>,
-    pub markers: Vec<(Marker, transactions::Generation, Vec<TopicPartition>)>,
+    pub markers: Vec<(Marker, transactions::TransactionVersion, Vec<TopicPartition>)>,
     pub producers: Vec<ActiveProducer>,
     /// A request waits for a newer image.
     pub image_awaited: bool,
@@ -444,12 +444,12 @@ impl Transactions for FakeBackend {
     fn write_markers(
         &self,
         marker: Marker,
-        generation: transactions::Generation,
+        transaction_version: transactions::TransactionVersion,
         partitions: Vec<TopicPartition>,
     ) -> BoxFuture<'static, Vec<ErrorCode>> {
         let codes = vec![ErrorCode::None; partitions.len()];
         self.0
-            .with(|state| state.markers.push((marker, generation, partitions)));
+            .with(|state| state.markers.push((marker, transaction_version, partitions)));
         std::future::ready(codes).boxed()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_broker::api::{AbortedTransaction, ActiveProducer, Generation};
+use klamm_broker::api::{AbortedTransaction, ActiveProducer, TransactionVersion};
 use klamm_broker::coordinator::OFFSETS_TOPIC;
 use klamm_coordinator::transactions::{self, AddPartitions, Call, End, Init, Partitions, Reply};
 use klamm_coordinator::{Outcome, Producer};
@@ -102,10 +102,10 @@ async fn partitions_are_added_together_or_not_at_all() {
             id: "tx".to_owned(),
             producer: PRODUCER,
             partitions: Partitions::from([("t".to_owned(), BTreeSet::from([0, 1]))]),
-            generation: if version >= 4 {
-                transactions::Generation::Second
+            transaction_version: if version >= 4 {
+                transactions::TransactionVersion::V2
             } else {
-                transactions::Generation::First
+                transactions::TransactionVersion::V1
             },
             version,
             connection: Some(0),
@@ -148,9 +148,9 @@ async fn the_end_of_a_transaction_gives_the_next_epoch() {
 #[tokio::test]
 async fn offsets_are_committed_in_the_transaction_that_the_request_names() {
     use txn_offset_commit_request::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};
-    for (version, generation) in [
-        (4, transactions::Generation::First),
-        (5, transactions::Generation::Second),
+    for (version, transaction_version) in [
+        (4, transactions::TransactionVersion::V1),
+        (5, transactions::TransactionVersion::V2),
     ] {
         let front = front([]).await;
         let offset = |partition_index| TxnOffsetCommitRequestPartition {
@@ -179,7 +179,10 @@ async fn offsets_are_committed_in_the_transaction_that_the_request_names() {
             .collect();
         assert_eq!(codes, BTreeMap::from([(0, 0), (9, 3)]));
         let asked = front.fake.with(|state| state.transactional_offsets.pop().unwrap());
-        assert_eq!((asked.generation, asked.producer), (generation, PRODUCER));
+        assert_eq!(
+            (asked.transaction_version, asked.producer),
+            (transaction_version, PRODUCER)
+        );
         assert_eq!(
             (asked.offsets.group.as_str(), asked.offsets.topics[0].partitions.len()),
             ("g", 1)
@@ -260,7 +263,7 @@ async fn readers_of_committed_records_learn_of_aborted_transactions() {
 
 #[tokio::test]
 async fn a_batch_carries_its_transaction_to_the_partition() {
-    for (version, generation) in [(11, Generation::First), (12, Generation::Second)] {
+    for (version, transaction_version) in [(11, TransactionVersion::V1), (12, TransactionVersion::V2)] {
         let front = front([]).await;
         let mut request = crate::produce::produce_of("t", 0, crate::produce::batch(b"v"), -1);
         request.transactional_id = Some("tx");
@@ -269,8 +272,8 @@ async fn a_batch_carries_its_transaction_to_the_partition() {
             .fake
             .with(|state| state.handed.pop().unwrap().transaction.unwrap());
         assert_eq!(
-            (&*transaction.transactional_id, transaction.generation),
-            ("tx", generation)
+            (&*transaction.transactional_id, transaction.transaction_version),
+            ("tx", transaction_version)
         );
     }
 }

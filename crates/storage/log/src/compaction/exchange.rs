@@ -44,7 +44,7 @@ impl Log {
             done.discard();
             return Err(ChangeError::Failed(Failure::Flush));
         }
-        if done.generation != self.shared.generation()
+        if done.revision != self.shared.revision()
             || self.config.compaction.is_none()
             || self.check_descriptors().is_err()
         {

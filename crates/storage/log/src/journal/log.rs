@@ -34,7 +34,7 @@ impl Log {
         Journalled {
             offset: self.log_end_offset(),
             before: self.epochs.before(self.durable_offset()),
-            generation: self.shared.generation(),
+            revision: self.shared.revision(),
         }
     }
 
@@ -46,7 +46,7 @@ impl Log {
 
     /// The round with these batches is on the disk. Ignored if the log was truncated meanwhile.
     pub fn journal_done(&mut self, done: Journalled) {
-        if done.generation == self.shared.generation() {
+        if done.revision == self.shared.revision() {
             self.journalled = self.journalled.max(done.offset.min(self.log_end_offset()));
         }
     }

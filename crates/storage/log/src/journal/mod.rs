@@ -72,7 +72,7 @@ pub struct Journalled {
     pub offset: Offset,
     /// The leader epoch of the last batch that was durable before.
     pub(crate) before: LeaderEpoch,
-    pub(crate) generation: u64,
+    pub(crate) revision: u64,
 }
 
 impl Round {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_coordinator::transactions::{
-    Call, Effect, Event, Generation, MarkerAnswer, MarkersAnswered, Reply, Settings, Shard,
+    Call, Effect, Event, MarkerAnswer, MarkersAnswered, Reply, Settings, Shard, TransactionVersion,
 };
 use klamm_coordinator::{At, BatchKind, CallId, Coordinator, Marker, Producer};
 use klamm_invariants::core_orderings;
@@ -163,14 +163,14 @@ impl World {
         for Effect::WriteMarkers {
             id,
             marker,
-            generation,
+            transaction_version,
             partitions,
             ..
         } in decided.effects
         {
             for (topic, numbers) in partitions {
                 for partition in numbers {
-                    self.send_marker(&id, (marker, generation), (topic.clone(), partition));
+                    self.send_marker(&id, (marker, transaction_version), (topic.clone(), partition));
                 }
             }
         }
@@ -216,7 +216,12 @@ impl World {
         }
     }
 
-    fn send_marker(&mut self, id: &str, (marker, generation): (Marker, Generation), (topic, partition): (String, i32)) {
+    fn send_marker(
+        &mut self,
+        id: &str,
+        (marker, transaction_version): (Marker, TransactionVersion),
+        (topic, partition): (String, i32),
+    ) {
         self.attempts += 1;
         let attempt = self.attempts;
         let own = &mut self.transactions.coordinator;
@@ -236,11 +241,11 @@ impl World {
         let marked = Marked {
             attempt,
             batch,
-            generation,
+            transaction_version,
         };
         let (partition, what) = if of_groups {
             let caller = GroupCaller::Marker { attempt };
-            let call = klamm_coordinator::Call::EndTransaction(marker, generation);
+            let call = klamm_coordinator::Call::EndTransaction(marker, transaction_version);
             let called = AtReplica::Called(Box::new(CallAsked { caller, call }));
             (self.controller.offsets_partition(), called)
         } else {

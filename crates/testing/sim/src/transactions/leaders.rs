@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use klamm_coordinator::Producer;
-use klamm_coordinator::transactions::{AddPartitions, Call, Generation, MarkerAnswer, Partitions, Verify};
+use klamm_coordinator::transactions::{AddPartitions, Call, MarkerAnswer, Partitions, TransactionVersion, Verify};
 use klamm_replication::effect::VerifyTransaction;
 use klamm_replication::event::{self, no_coordinator};
 use klamm_replication::{Acks, Event, Origin, Produce, RequestId};
@@ -15,10 +15,10 @@ use crate::metadata::TOPIC;
 use crate::plan::MS;
 use crate::world::{AtReplica, SimEvent, World};
 
-fn generation_of(generation: Generation) -> event::Generation {
-    match generation {
-        Generation::First => event::Generation::First,
-        Generation::Second => event::Generation::Second,
+fn transaction_version_of(transaction_version: TransactionVersion) -> event::TransactionVersion {
+    match transaction_version {
+        TransactionVersion::V1 => event::TransactionVersion::V1,
+        TransactionVersion::V2 => event::TransactionVersion::V2,
     }
 }
 
@@ -28,10 +28,10 @@ impl World {
             producer,
             attempt,
             batch,
-            generation,
+            transaction_version,
         } = written;
         let request = here.own.new_request(Asked::InTransaction { producer, attempt });
-        let origin = Origin::Transaction(generation_of(generation));
+        let origin = Origin::Transaction(transaction_version_of(transaction_version));
         self.feed_transactional(here, request, batch, origin);
     }
 
@@ -39,11 +39,11 @@ impl World {
         let Marked {
             attempt,
             batch,
-            generation,
+            transaction_version,
         } = marked;
         let request = here.own.new_request(Asked::Marker { attempt });
         let origin = Origin::Marker {
-            generation: generation_of(generation),
+            transaction_version: transaction_version_of(transaction_version),
             leader_epoch: None,
         };
         self.feed_transactional(here, request, batch, origin);
@@ -85,17 +85,17 @@ impl World {
             epoch: asked.producer_epoch,
         };
         let partitions = Partitions::from([(TOPIC.to_owned(), [here.partition as i32].into())]);
-        let call = match asked.generation {
-            event::Generation::First => Call::Verify(Verify {
+        let call = match asked.transaction_version {
+            event::TransactionVersion::V1 => Call::Verify(Verify {
                 id,
                 producer,
                 partitions,
             }),
-            event::Generation::Second => Call::AddPartitions(AddPartitions {
+            event::TransactionVersion::V2 => Call::AddPartitions(AddPartitions {
                 id,
                 producer,
                 partitions,
-                generation: Generation::Second,
+                transaction_version: TransactionVersion::V2,
                 version: 5,
                 connection: None,
             }),

@@ -9,7 +9,7 @@ mod leaders;
 mod offsets;
 mod producer;
 
-use klamm_coordinator::transactions::{Call, Generation, MarkerAnswer, Reply};
+use klamm_coordinator::transactions::{Call, MarkerAnswer, Reply, TransactionVersion};
 use klamm_record::Batch;
 use klamm_replication::VerificationAttempt;
 use klamm_types::{ErrorCode, Offset};
@@ -83,7 +83,7 @@ pub struct Written {
     pub producer: usize,
     pub attempt: u64,
     pub batch: Batch,
-    pub generation: Generation,
+    pub transaction_version: TransactionVersion,
 }
 
 /// A marker, on its way to the leader.
@@ -91,7 +91,7 @@ pub struct Written {
 pub struct Marked {
     pub attempt: u64,
     pub batch: Batch,
-    pub generation: Generation,
+    pub transaction_version: TransactionVersion,
 }
 
 /// See the module.

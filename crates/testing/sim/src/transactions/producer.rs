@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use klamm_coordinator::call::Stability;
-use klamm_coordinator::transactions::{AddPartitions, Call, End, Generation, Init, Partitions, Reply};
+use klamm_coordinator::transactions::{AddPartitions, Call, End, Init, Partitions, Reply, TransactionVersion};
 use klamm_coordinator::{Outcome, Producer};
 use klamm_invariants::{Ending, core_orderings};
 use klamm_record::{Batch, BatchBuilder, BatchOptions, BuildError, ProducerStamp};
@@ -49,7 +49,7 @@ enum Life {
 #[derive(Debug)]
 pub struct TransactionalProducer {
     pub id: String,
-    generation: Generation,
+    transaction_version: TransactionVersion,
     life: Life,
     me: Producer,
     /// The next sequence in each partition.
@@ -65,17 +65,17 @@ pub struct TransactionalProducer {
 
 impl TransactionalProducer {
     pub fn new(index: usize) -> TransactionalProducer {
-        let generation = match index % 2 {
-            0 => Generation::Second,
-            _ => Generation::First,
+        let transaction_version = match index % 2 {
+            0 => TransactionVersion::V2,
+            _ => TransactionVersion::V1,
         };
-        TransactionalProducer::with_id(format!("transactional-{index}"), generation)
+        TransactionalProducer::with_id(format!("transactional-{index}"), transaction_version)
     }
 
-    fn with_id(id: String, generation: Generation) -> TransactionalProducer {
+    fn with_id(id: String, transaction_version: TransactionVersion) -> TransactionalProducer {
         let mut producer = TransactionalProducer {
             id,
-            generation,
+            transaction_version,
             life: Life::Newest,
             me: Producer::NONE,
             sequences: BTreeMap::new(),
@@ -131,9 +131,9 @@ impl TransactionalProducer {
             id: self.id.clone(),
             producer: self.me,
             outcome,
-            version: match self.generation {
-                Generation::First => 4,
-                Generation::Second => 5,
+            version: match self.transaction_version {
+                TransactionVersion::V1 => 4,
+                TransactionVersion::V2 => 5,
             },
             connection: None,
         }))
@@ -145,7 +145,7 @@ impl TransactionalProducer {
             id: self.id.clone(),
             producer: self.me,
             partitions: Partitions::from([(topic.to_owned(), numbers)]),
-            generation: self.generation,
+            transaction_version: self.transaction_version,
             version: 3,
             connection: None,
         }))
@@ -181,7 +181,7 @@ impl World {
             return;
         }
         own.life = if goes_on { Life::Replaced } else { Life::Over };
-        let next = TransactionalProducer::with_id(own.id.clone(), own.generation);
+        let next = TransactionalProducer::with_id(own.id.clone(), own.transaction_version);
         self.transactions.producers.push(next);
         self.counts.transactional_restarts += 1;
         let wakes = AtTransactions::Wakes { producer: count };
@@ -214,12 +214,12 @@ impl World {
         };
         let own = &mut self.transactions.producers[producer];
         own.transaction = transaction;
-        if own.generation == Generation::First {
+        if own.transaction_version == TransactionVersion::V1 {
             own.steps.push_back(own.add(TOPIC, due.keys().copied()));
         }
         own.steps.extend(writes);
         if self.plan.setup.groups > 0 {
-            // In the second generation, the broker does this for the producer.
+            // In transaction version 2, the broker does this for the producer.
             own.steps.push_back(own.add(OFFSETS_TOPIC, std::iter::once(0)));
             let topic = self.controller.partition(0).topic;
             let commit = offsets::commit(&own.id, topic, own.me, transaction);
@@ -242,7 +242,7 @@ impl World {
         let attempt = self.attempts;
         let own = &mut self.transactions.producers[producer];
         own.attempt = attempt;
-        let generation = own.generation;
+        let transaction_version = own.transaction_version;
         let Some(step) = own.steps.front().cloned().filter(|_| own.life != Life::Over) else {
             return;
         };
@@ -273,7 +273,7 @@ impl World {
                     producer,
                     attempt,
                     batch,
-                    generation,
+                    transaction_version,
                 };
                 let broker = self.guess_target(partition);
                 let life = self.brokers[broker].life;

@@ -10,9 +10,9 @@ fn identity(epoch: i16) -> Identity {
     }
 }
 
-fn story(generation: Generation) -> Story {
+fn story(transaction_version: TransactionVersion) -> Story {
     let mut story = Story::new(Guarantee::Idempotent);
-    story.core.begin(identity(1), generation);
+    story.core.begin(identity(1), transaction_version);
     story
 }
 
@@ -24,7 +24,7 @@ fn is_transactional(effect: &Effect<u32>) -> bool {
 
 #[test]
 fn a_partition_is_added_before_its_first_batch() {
-    let mut story = story(Generation::First);
+    let mut story = story(TransactionVersion::V1);
     assert!(!story.core.has_begun());
     story.append(0);
     let partitions = vec![TopicPartition::new("t", 0)];
@@ -49,7 +49,7 @@ fn a_partition_is_added_before_its_first_batch() {
     assert!(story.core.transaction_failure().is_none() && !story.core.needs_new_epoch());
 
     // The next transaction under the same epoch goes on with the sequence numbers, and adds the partition again.
-    story.core.begin(identity(1), Generation::First);
+    story.core.begin(identity(1), TransactionVersion::V1);
     story.append(55);
     assert!(matches!(story.poll(55)[..], [Effect::AddPartitions { .. }]));
     story.event(56, Event::PartitionsAdded(Ok(())));
@@ -57,12 +57,12 @@ fn a_partition_is_added_before_its_first_batch() {
 }
 
 #[test]
-fn in_the_second_generation_the_leader_adds_the_partition() {
-    let mut story = story(Generation::Second);
+fn in_version_2_the_leader_adds_the_partition() {
+    let mut story = story(TransactionVersion::V2);
     story.append(0);
     let sent = story.poll(0);
     assert_eq!(requests(&sent), vec![(1, 1, 0)]);
-    assert!(matches!(&sent[0], Effect::Send(request) if request.generation == Some(Generation::Second)));
+    assert!(matches!(&sent[0], Effect::Send(request) if request.transaction_version == Some(TransactionVersion::V2)));
     assert!(story.core.has_begun());
     // The transaction before is still being completed.
     assert_eq!(story.answer(1, 1, ErrorCode::ConcurrentTransactions, -1), vec![]);
@@ -72,7 +72,7 @@ fn in_the_second_generation_the_leader_adds_the_partition() {
 
 #[test]
 fn after_a_failure_only_what_is_under_way_is_waited_for() {
-    let mut story = story(Generation::Second);
+    let mut story = story(TransactionVersion::V2);
     story.append(0);
     story.poll(0);
     story.answer(0, 1, ErrorCode::None, 101);
@@ -87,14 +87,14 @@ fn after_a_failure_only_what_is_under_way_is_waited_for() {
     assert_eq!(story.answer(3, 3, ErrorCode::OutOfOrderSequenceNumber, -1), vec![]);
     assert_eq!(story.poll(3), vec![failed(4, closed(error_none()))]);
     assert!(story.core.flush().is_empty() && story.core.needs_new_epoch());
-    story.core.begin(identity(2), Generation::Second);
+    story.core.begin(identity(2), TransactionVersion::V2);
     assert!(!story.core.needs_new_epoch());
 }
 
 /// Regression test: the transaction was committed without the batch.
 #[test]
 fn a_batch_that_can_not_be_built_prevents_the_commit() {
-    let mut story = story(Generation::Second);
+    let mut story = story(TransactionVersion::V2);
     story.append(0);
     let open = story.core.queues[0].open.as_mut().unwrap();
     // Stands for a codec that fails.
@@ -110,16 +110,16 @@ fn a_batch_that_can_not_be_built_prevents_the_commit() {
 /// A late request would count in the next transaction if that had the same epoch.
 #[test]
 fn after_a_request_without_an_answer_the_next_transaction_needs_a_new_epoch() {
-    let mut story = story(Generation::First);
+    let mut story = story(TransactionVersion::V1);
     story.core.fail_transaction(TransactionError::Cancelled);
     assert!(story.core.needs_new_epoch());
-    story.core.begin(identity(2), Generation::First);
+    story.core.begin(identity(2), TransactionVersion::V1);
     assert!(!story.core.needs_new_epoch());
 }
 
 #[test]
 fn a_record_that_fails_prevents_the_commit() {
-    let mut story = story(Generation::First);
+    let mut story = story(TransactionVersion::V1);
     story.append(0);
     story.poll(0);
     story.event(1, Event::PartitionsAdded(Ok(())));

@@ -90,7 +90,7 @@ impl World {
         for Effect::WriteMarkers {
             id,
             marker,
-            generation,
+            transaction_version,
             partitions,
             ..
         } in told.effects
@@ -103,7 +103,7 @@ impl World {
                         Happening::Marker {
                             run,
                             id,
-                            marker: (marker, generation),
+                            marker: (marker, transaction_version),
                             topic,
                             partition,
                         },
@@ -113,15 +113,21 @@ impl World {
         }
     }
 
-    pub(super) fn marker_arrives(&mut self, run: i32, id: String, told: (Marker, Generation), place: (String, i32)) {
-        let (marker, generation) = told;
+    pub(super) fn marker_arrives(
+        &mut self,
+        run: i32,
+        id: String,
+        told: (Marker, TransactionVersion),
+        place: (String, i32),
+    ) {
+        let (marker, transaction_version) = told;
         let producer = marker.producer;
         if self.is_lost() {
             return self.answer_marker(run, id, producer, place, ErrorCode::RequestTimedOut);
         }
         if place.0 == "__consumer_offsets" {
             let caller = Caller::Transactions { run, id, producer };
-            return self.ask_groups(caller, Call::EndTransaction(marker, generation));
+            return self.ask_groups(caller, Call::EndTransaction(marker, transaction_version));
         }
         let leader = &mut self.leaders[usize::try_from(place.1).expect("it is an index")];
         let error = match leader.end(&marker) {

@@ -7,7 +7,7 @@ use klamm_metadata_records::{metadata as schema, uuid};
 use klamm_types::{DirectoryId, NodeId, Offset, PartitionId, TopicId, TopicPartition};
 
 use super::{Applied, Misfit};
-use crate::image::{DirectoryTarget, Generation, Image, PartitionState, TierPointer, TierPurge};
+use crate::image::{BucketGeneration, DirectoryTarget, Image, PartitionState, TierPointer, TierPurge};
 
 impl Image {
     pub(super) fn apply_storage(&mut self, record: &Record) -> Applied {
@@ -20,7 +20,7 @@ impl Image {
         match record {
             Record::DirectoryTarget(target) => self.apply_directory_target(target)?,
             Record::Generation(generation) => {
-                Arc::make_mut(&mut self.tiers).generation = Some(Generation::from_message(generation)?);
+                Arc::make_mut(&mut self.tiers).generation = Some(BucketGeneration::from_message(generation)?);
             }
             Record::PartitionTier(tier) => self.apply_partition_tier(tier)?,
             Record::TierPurge(message) => {

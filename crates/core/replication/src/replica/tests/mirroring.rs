@@ -4,7 +4,7 @@ use klamm_record::{AbortedTransaction, Compression, CompressionLevel, HEADER_SIZ
 
 use super::*;
 use crate::producers::tests::{in_transaction, marker};
-use crate::{Access, Generation, MirrorAction, MirrorWrite, SourceBatches};
+use crate::{Access, MirrorAction, MirrorWrite, SourceBatches, TransactionVersion};
 
 const FIVE_BILLION: i64 = 5_000_000_000;
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -91,7 +91,7 @@ impl Stage {
 }
 
 const MARKER: Origin = Origin::Marker {
-    generation: Generation::First,
+    transaction_version: TransactionVersion::V1,
     leader_epoch: None,
 };
 
@@ -292,7 +292,7 @@ fn clients_cannot_write_before_the_promotion() {
     for code in [ErrorCode::PolicyViolation, ErrorCode::LeaderNotAvailable] {
         for (origin, batch) in [
             (Origin::Client, plain(1)),
-            (Origin::Transaction(Generation::Second), in_transaction(7, 0, 0, 0)),
+            (Origin::Transaction(TransactionVersion::V2), in_transaction(7, 0, 0, 0)),
             (MARKER, marker(7, 0, TxnResult::Abort, 0, 0)),
         ] {
             assert_eq!(stage.produce_as(origin, batch), refusal(code));

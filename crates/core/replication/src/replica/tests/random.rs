@@ -9,9 +9,9 @@ use proptest::prelude::*;
 use super::transactions::{in_transaction, marker};
 use super::{Stage, plain, sequenced};
 use crate::{
-    Acknowledge, Acks, AlterAttempt, AlterOutcome, AppendId, Durability, Effect, Event, FlushId, Generation, Isolation,
-    Lane, Limits, OpenedLog, Origin, ProducerTable, PushFailure, ReplicaBatches, RequestId, Subscribe, SubscribeAnswer,
-    SubscriptionNumber, effect, event,
+    Acknowledge, Acks, AlterAttempt, AlterOutcome, AppendId, Durability, Effect, Event, FlushId, Isolation, Lane,
+    Limits, OpenedLog, Origin, ProducerTable, PushFailure, ReplicaBatches, RequestId, Subscribe, SubscribeAnswer,
+    SubscriptionNumber, TransactionVersion, effect, event,
 };
 
 /// The numbers from which events are made. They are small, so that events often refer to each other.
@@ -242,11 +242,11 @@ proptest! {
             let request = 1000 + index as u64;
             match luck % 8 {
                 1 | 2 => {
-                    let origin = Origin::Transaction(Generation::First);
+                    let origin = Origin::Transaction(TransactionVersion::V1);
                     effects.extend(stage.produce_from(origin, request, in_transaction(i16::from(luck % 3), index as i32)));
                 }
                 3 => {
-                    let origin = Origin::Marker { generation: Generation::First, leader_epoch: None };
+                    let origin = Origin::Marker { transaction_version: TransactionVersion::V1, leader_epoch: None };
                     effects.extend(stage.produce_from(origin, request, marker(2, TxnResult::Abort, i32::from(luck % 3))));
                 }
                 _ => {}

@@ -12,8 +12,8 @@ use super::{Stage, answered, completions, failed, plain, sequenced, subscribed};
 use crate::effect::VerifyTransaction;
 use crate::event::{ParkFetch, TransactionVerified};
 use crate::{
-    Acks, Effect, Event, Generation, Isolation, Lane, OpenedLog, Origin, Produce, ProducerTable, ReplicaBatches,
-    RequestId, SubscribeAnswer, SubscriptionNumber, VerificationAttempt, producers,
+    Acks, Effect, Event, Isolation, Lane, OpenedLog, Origin, Produce, ProducerTable, ReplicaBatches, RequestId,
+    SubscribeAnswer, SubscriptionNumber, TransactionVersion, VerificationAttempt, producers,
 };
 
 /// A batch with one record of producer 9 in a transaction.
@@ -41,7 +41,7 @@ impl Stage {
 
     fn end_transaction(&mut self, request: u64, batch: Batch) -> Vec<Effect> {
         let origin = Origin::Marker {
-            generation: Generation::First,
+            transaction_version: TransactionVersion::V1,
             leader_epoch: None,
         };
         self.produce_from(origin, request, batch)
@@ -70,7 +70,7 @@ impl Stage {
     }
 }
 
-const FIRST: Origin = Origin::Transaction(Generation::First);
+const FIRST: Origin = Origin::Transaction(TransactionVersion::V1);
 
 fn question(attempt: u64, request: u64) -> Effect {
     Effect::VerifyTransaction(VerifyTransaction {
@@ -78,7 +78,7 @@ fn question(attempt: u64, request: u64) -> Effect {
         request: RequestId(request),
         producer_id: ProducerId(9),
         producer_epoch: ProducerEpoch(0),
-        generation: Generation::First,
+        transaction_version: TransactionVersion::V1,
     })
 }
 
@@ -244,7 +244,7 @@ fn late_markers_and_old_producers_are_refused() {
     let effects = stage.produce_from(FIRST, 7, in_transaction(0, 0));
     assert_eq!(effects, refused(7, ErrorCode::InvalidProducerEpoch));
     assert_eq!(stage.replica.producers().first_unstable(), Some(Offset(0)));
-    let second = Origin::Transaction(Generation::Second);
+    let second = Origin::Transaction(TransactionVersion::V2);
     let stranger = in_transaction(0, 3);
     let mut fresh = Stage::leading();
     let effects = fresh.produce_from(second, 1, stranger);

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use klamm_record::Batch;
-use klamm_replication::{Generation, Origin};
+use klamm_replication::{Origin, TransactionVersion};
 use klamm_types::{ErrorCode, LeaderEpoch, LogStartOffset, Moment, Timestamp, TopicPartition};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -196,7 +196,7 @@ impl Partitions {
         let is_transactional = accepted.batch.header().attributes.is_transactional();
         let (origin, transactional_id) = match request.transaction.filter(|_| is_transactional) {
             Some(transaction) => (
-                Origin::Transaction(transaction.generation),
+                Origin::Transaction(transaction.transaction_version),
                 Some(transaction.transactional_id),
             ),
             None => (Origin::Client, None),
@@ -230,9 +230,9 @@ impl Partitions {
     }
 
     /// Appends the marker that ends a transaction, if this broker leads the partition.
-    pub async fn append_marker(&self, request: ProduceRequest, generation: Generation) -> Ticket {
+    pub async fn append_marker(&self, request: ProduceRequest, transaction_version: TransactionVersion) -> Ticket {
         let origin = Origin::Marker {
-            generation,
+            transaction_version,
             leader_epoch: None,
         };
         self.append_own(request, origin, None).await

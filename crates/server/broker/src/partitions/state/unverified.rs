@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use klamm_replication::{Generation, VerificationAttempt};
+use klamm_replication::{TransactionVersion, VerificationAttempt};
 use klamm_types::{ProducerEpoch, ProducerId, TopicPartition};
 
 /// A partition that waits for the coordinator's answer. The core limits how many batches wait, and for how long.
@@ -13,5 +13,5 @@ pub struct Unverified {
     pub transactional_id: Arc<str>,
     pub producer_id: ProducerId,
     pub producer_epoch: ProducerEpoch,
-    pub generation: Generation,
+    pub transaction_version: TransactionVersion,
 }

@@ -167,7 +167,7 @@ fn verify_transaction(ctx: &Context, hosted: &Hosted, asked: effect::VerifyTrans
         transactional_id,
         producer_id: asked.producer_id,
         producer_epoch: asked.producer_epoch,
-        generation: asked.generation,
+        transaction_version: asked.transaction_version,
     });
     None
 }

@@ -14,9 +14,9 @@ use klamm_wire::manage_mirror_response::{
 const TEXT_CHARS_MAX: usize = 4096;
 
 /// The source generations of the links to buckets as text, by link id.
-pub(super) type Generations = BTreeMap<u64, String>;
+pub(super) type BucketGenerations = BTreeMap<u64, String>;
 
-pub(super) fn generations(image: &Image) -> Generations {
+pub(super) fn generations(image: &Image) -> BucketGenerations {
     let of = |link: &Link| {
         Some((
             link.id,
@@ -26,7 +26,7 @@ pub(super) fn generations(image: &Image) -> Generations {
     image.mirror_links().filter_map(|link| of(link)).collect()
 }
 
-pub(super) fn list<'a>(image: &'a Image, generations: &'a Generations) -> ManageMirrorResponse<'a> {
+pub(super) fn list<'a>(image: &'a Image, generations: &'a BucketGenerations) -> ManageMirrorResponse<'a> {
     ManageMirrorResponse {
         mirrors: image
             .mirror_links()
@@ -38,7 +38,7 @@ pub(super) fn list<'a>(image: &'a Image, generations: &'a Generations) -> Manage
 
 pub(super) fn mirror<'a>(
     image: &'a Image,
-    generations: &'a Generations,
+    generations: &'a BucketGenerations,
     link: &'a Link,
     status: &'a MirrorStatus,
 ) -> ManageMirrorResponse<'a> {
@@ -87,7 +87,7 @@ pub(super) fn text(text: &str) -> &str {
 /// Without a status, the topics have no partitions.
 fn mirror_data<'a>(
     image: &'a Image,
-    generations: &'a Generations,
+    generations: &'a BucketGenerations,
     link: &'a Link,
     status: Option<&'a MirrorStatus>,
 ) -> MirrorData<'a> {
