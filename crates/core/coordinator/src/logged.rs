@@ -41,19 +41,19 @@ impl<S: Coordinator> Logged<S> {
     /// Lets an event happen in a round of its own. What it leads to waits for [`Logged::commit`].
     pub fn handle(&mut self, at: At, event: S::Event) -> ToldBy<S> {
         self.serving.handle(at, event).expect("every record can be written");
-        self.end_round(at.moment)
+        self.end_bundle(at.moment)
     }
 
     pub fn tick(&mut self, at: At) -> ToldBy<S> {
         self.serving.tick(at).expect("every record can be written");
-        self.end_round(at.moment)
+        self.end_bundle(at.moment)
     }
 
-    fn end_round(&mut self, now: Moment) -> ToldBy<S> {
+    fn end_bundle(&mut self, now: Moment) -> ToldBy<S> {
         if let Err(broken) = self.serving.shard().validate() {
             panic!("{broken}");
         }
-        let (told, appends) = self.serving.end_round(now);
+        let (told, appends) = self.serving.end_bundle(now);
         for Append { commit, kind, records } in appends {
             self.log.push((kind, records));
             self.open.push_back(commit);

@@ -1,16 +1,16 @@
-//! Runs a loaded shard: decisions are made in rounds, and answers wait for the log.
+//! Runs a loaded shard: decisions are made in bundles, and answers wait for the log.
 //!
 //! ```text
-//!  call* | tick | topics ──► decide, apply ──► end_round ──► one batch to append ··· committed ──► answers
+//!  call* | tick | topics ──► decide, apply ──► end_bundle ──► one batch to append ··· committed ──► answers
 //! ```
 //!
-//! Decisions are applied at once. All records of a round are appended as one batch. An answer waits until everything
+//! Decisions are applied at once. All records of a bundle are appended as one batch. An answer waits until everything
 //! appended before it is committed, even if its own decision wrote nothing: the state that it rests on could still be
 //! lost. A caller that waits too long gets COORDINATOR_NOT_AVAILABLE, because the outcome is unknown; later answers
 //! keep waiting. A refused append ends the shard, since its state is ahead of the log.
 //!
 //! Groups and transactions are two kinds of shard, behind the same trait [`Coordinator`]. The records of a transaction
-//! and its end need batches of their own; a round with such records is appended as several batches, in order.
+//! and its end need batches of their own; a bundle with such records is appended as several batches, in order.
 
 mod read_only;
 
@@ -129,11 +129,11 @@ pub struct Written {
 /// Limits and timeouts of a shard that is serving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// A round of this size takes no further call.
-    pub round_bytes_max: usize,
+    /// A bundle of this size takes no further call.
+    pub bundle_bytes_max: usize,
     /// A decision with more bytes of records is rejected.
     pub decision_bytes_max: usize,
-    /// How many rounds may wait for their commit. Further calls are not accepted until there is room.
+    /// How many bundles may wait for their commit. Further calls are not accepted until there is room.
     pub waiting_max: usize,
     /// `offsets.commit.timeout.ms`: how long a caller waits for a commit.
     pub commit_timeout: Duration,
@@ -144,7 +144,7 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Limits {
         Limits {
-            round_bytes_max: 256 << 10,
+            bundle_bytes_max: 256 << 10,
             decision_bytes_max: 16 << 20,
             waiting_max: 64,
             commit_timeout: Duration::from_secs(5),
@@ -226,7 +226,7 @@ pub struct Ticked<C = Change> {
 pub struct Serving<S: Coordinator = Shard> {
     shard: S,
     limits: Limits,
-    round: Round<S::Reply, S::Effect>,
+    bundle: Bundle<S::Reply, S::Effect>,
     last_commit: CommitId,
     /// In the order of the appends.
     waiting: VecDeque<Waiting<S::Reply, S::Effect>>,
@@ -234,16 +234,16 @@ pub struct Serving<S: Coordinator = Shard> {
 
 /// Decisions whose records are not appended yet.
 #[derive(Debug)]
-struct Round<R, E> {
+struct Bundle<R, E> {
     /// One for each batch.
     batches: Vec<(BatchKind, Vec<LogRecord>)>,
     bytes: usize,
     told: Told<R, E>,
 }
 
-impl<R, E> Default for Round<R, E> {
+impl<R, E> Default for Bundle<R, E> {
     fn default() -> Self {
-        Round {
+        Bundle {
             batches: Vec::new(),
             bytes: 0,
             told: Told::default(),
@@ -254,7 +254,7 @@ impl<R, E> Default for Round<R, E> {
 /// Answers that wait for a commit.
 #[derive(Debug)]
 struct Waiting<R, E> {
-    /// The first append of the round, if the round wrote anything.
+    /// The first append of the bundle, if the bundle wrote anything.
     first: Option<CommitId>,
     commit: CommitId,
     until: Moment,
@@ -293,7 +293,7 @@ impl<S: Coordinator> Serving<S> {
         Serving {
             shard,
             limits,
-            round: Round::default(),
+            bundle: Bundle::default(),
             last_commit: CommitId::default(),
             waiting: VecDeque::new(),
         }
@@ -303,17 +303,17 @@ impl<S: Coordinator> Serving<S> {
         &self.shard
     }
 
-    /// Whether a call may begin a round.
+    /// Whether a call may begin a bundle.
     pub fn has_room(&self) -> bool {
         self.waiting.len() < self.limits.waiting_max
     }
 
-    /// Whether the round takes no further call.
-    pub fn round_is_full(&self) -> bool {
-        self.round.bytes >= self.limits.round_bytes_max
+    /// Whether the bundle takes no further call.
+    pub fn bundle_is_full(&self) -> bool {
+        self.bundle.bytes >= self.limits.bundle_bytes_max
     }
 
-    /// Decides a call as part of the open round. The changes are returned for observers.
+    /// Decides a call as part of the open bundle. The changes are returned for observers.
     ///
     /// # Errors
     /// The call needs a record that cannot be written, for example because a name is longer than the schema allows. The
@@ -322,7 +322,7 @@ impl<S: Coordinator> Serving<S> {
         let decided = self.handle(at, S::called(id, call));
         if decided.is_err() {
             let answer = (id, Err(ErrorCode::UnknownServerError));
-            self.round.told.answers.push(answer);
+            self.bundle.told.answers.push(answer);
         }
         decided
     }
@@ -341,7 +341,7 @@ impl<S: Coordinator> Serving<S> {
         Ok(Ticked { changes, was_late })
     }
 
-    /// Decides any event as part of the open round.
+    /// Decides any event as part of the open bundle.
     ///
     /// # Errors
     /// A record cannot be written. Nothing has changed.
@@ -352,11 +352,11 @@ impl<S: Coordinator> Serving<S> {
     fn accept(&mut self, at: At, decided: Decided<S>) -> Result<Vec<S::Change>, Unwritable> {
         let (written, bytes) = self.encoded(&decided.changes)?;
         self.shard.apply(at, &decided.changes);
-        self.round.add(at.wall, written);
-        self.round.bytes += bytes;
+        self.bundle.add(at.wall, written);
+        self.bundle.bytes += bytes;
         let answers = decided.replies.into_iter().map(|(call, reply)| (call, Ok(reply)));
-        self.round.told.answers.extend(answers);
-        self.round.told.effects.extend(decided.effects);
+        self.bundle.told.answers.extend(answers);
+        self.bundle.told.effects.extend(decided.effects);
         Ok(decided.changes)
     }
 
@@ -377,12 +377,12 @@ impl<S: Coordinator> Serving<S> {
         Ok((all, bytes))
     }
 
-    /// Ends the round: returns its records to append, in this order. Its answers wait for everything appended so far.
-    pub fn end_round(&mut self, now: Moment) -> (ToldBy<S>, Vec<Append>) {
-        let round = std::mem::take(&mut self.round);
-        let mut told = round.told;
-        let mut appends = Vec::with_capacity(round.batches.len());
-        for (kind, records) in round.batches {
+    /// Ends the bundle: returns its records to append, in this order. Its answers wait for everything appended so far.
+    pub fn end_bundle(&mut self, now: Moment) -> (ToldBy<S>, Vec<Append>) {
+        let bundle = std::mem::take(&mut self.bundle);
+        let mut told = bundle.told;
+        let mut appends = Vec::with_capacity(bundle.batches.len());
+        for (kind, records) in bundle.batches {
             self.last_commit = CommitId(self.last_commit.0 + 1);
             let commit = self.last_commit;
             appends.push(Append { commit, kind, records });
@@ -457,7 +457,7 @@ impl<S: Coordinator> Serving<S> {
     }
 }
 
-impl<R, E> Round<R, E> {
+impl<R, E> Bundle<R, E> {
     /// Adds records to the last batch as long as they may share it.
     fn add(&mut self, timestamp: Timestamp, written: Vec<Written>) {
         for Written { kind, record } in written {

@@ -1,4 +1,4 @@
-//! Rounds, waiting answers, and refused appends.
+//! Bundles, waiting answers, and refused appends.
 
 use super::*;
 use crate::call::{Call, CommitOffsets, Stability};
@@ -15,7 +15,7 @@ fn serving() -> Serving {
     let limits = Limits {
         commit_timeout: TIMEOUT,
         decision_bytes_max: 2_000,
-        round_bytes_max: 300,
+        bundle_bytes_max: 300,
         waiting_max: 3,
         ..Limits::default()
     };
@@ -51,10 +51,10 @@ fn calls(answers: &[Answer]) -> Vec<u64> {
     answers.iter().map(|(call, _)| call.0).collect()
 }
 
-/// Decides one call in a round of its own.
-fn round(serving: &mut Serving, moment: u64, id: u64, call: Call) -> (Told, Option<Append>) {
+/// Decides one call in a bundle of its own.
+fn bundle(serving: &mut Serving, moment: u64, id: u64, call: Call) -> (Told, Option<Append>) {
     serving.call(at(moment), CallId(id), call).unwrap();
-    let (told, mut appends) = serving.end_round(Moment(moment));
+    let (told, mut appends) = serving.end_bundle(Moment(moment));
     assert!(appends.len() < 2, "plain records share a batch");
     (told, appends.pop())
 }
@@ -62,7 +62,7 @@ fn round(serving: &mut Serving, moment: u64, id: u64, call: Call) -> (Told, Opti
 #[test]
 fn what_rests_on_nothing_is_answered_at_once() {
     let mut serving = serving();
-    let (told, append) = round(&mut serving, 0, 1, fetch());
+    let (told, append) = bundle(&mut serving, 0, 1, fetch());
     assert_eq!((fetched(&told.answers[0]), append), (-1, None));
     assert_eq!(serving.patience_ends(), None);
 }
@@ -70,16 +70,16 @@ fn what_rests_on_nothing_is_answered_at_once() {
 #[test]
 fn an_answer_waits_for_all_that_was_appended_before_it() {
     let mut serving = serving();
-    let (told, append) = round(&mut serving, 0, 1, commit("g", 7));
+    let (told, append) = bundle(&mut serving, 0, 1, commit("g", 7));
     let first = append.unwrap();
     assert_eq!((told.answers.len(), first.records.len()), (0, 1));
-    let (told, append) = round(&mut serving, 1, 2, fetch());
+    let (told, append) = bundle(&mut serving, 1, 2, fetch());
     assert_eq!(
         (told.answers.len(), append),
         (0, None),
         "it has seen the 7, which may yet be lost"
     );
-    let (_, append) = round(&mut serving, 2, 3, commit("g", 8));
+    let (_, append) = bundle(&mut serving, 2, 3, commit("g", 8));
     let second = append.unwrap();
     assert!(second.commit > first.commit);
 
@@ -95,7 +95,7 @@ fn an_answer_waits_for_all_that_was_appended_before_it() {
 fn what_happened_is_told_once_it_is_committed() {
     let mut serving = serving();
     let join = Call::ConsumerHeartbeat(Box::new(test_world::join("m", &["orders"])));
-    let (told, append) = round(&mut serving, 0, 1, join);
+    let (told, append) = bundle(&mut serving, 0, 1, join);
     assert_eq!(told, Told::default());
     let told = serving.committed(append.unwrap().commit, Ok(())).unwrap();
     assert_eq!(calls(&told.answers), [1]);
@@ -103,23 +103,23 @@ fn what_happened_is_told_once_it_is_committed() {
 }
 
 #[test]
-fn a_round_takes_calls_until_it_is_full_and_rounds_until_enough_wait() {
+fn a_bundle_takes_calls_until_it_is_full_and_bundles_until_enough_wait() {
     let mut serving = serving();
     let mut taken = 0;
-    while !serving.round_is_full() {
+    while !serving.bundle_is_full() {
         taken += 1;
         serving
             .call(at(0), CallId(taken), commit(&format!("group-{taken}"), 1))
             .unwrap();
     }
     assert!(taken > 1);
-    let (_, mut appends) = serving.end_round(Moment(0));
+    let (_, mut appends) = serving.end_bundle(Moment(0));
     let append = appends.pop();
     assert_eq!(append.unwrap().records.len() as u64, taken, "one batch of them all");
-    assert!(!serving.round_is_full(), "the next one is empty");
+    assert!(!serving.bundle_is_full(), "the next one is empty");
     for id in [20, 21] {
         assert!(serving.has_room());
-        round(&mut serving, 0, id, commit("g", 1));
+        bundle(&mut serving, 0, id, commit("g", 1));
     }
     assert!(!serving.has_room());
 }
@@ -127,8 +127,8 @@ fn a_round_takes_calls_until_it_is_full_and_rounds_until_enough_wait() {
 #[test]
 fn the_impatient_are_told_that_nobody_knows_and_the_others_still_wait() {
     let mut serving = serving();
-    let (_, append) = round(&mut serving, 0, 1, commit("g", 7));
-    round(&mut serving, 40_000, 2, fetch());
+    let (_, append) = bundle(&mut serving, 0, 1, commit("g", 7));
+    bundle(&mut serving, 40_000, 2, fetch());
     assert_eq!(serving.patience_ends(), Some(Moment(100_000)));
     assert_eq!(serving.tell_the_impatient(Moment(99_999)), []);
     let told = serving.tell_the_impatient(Moment(100_000));
@@ -147,9 +147,9 @@ fn the_impatient_are_told_that_nobody_knows_and_the_others_still_wait() {
 #[test]
 fn whoever_waits_for_a_refused_append_is_told_so() {
     let mut serving = serving();
-    round(&mut serving, 0, 0, commit("g", 6));
-    let (_, append) = round(&mut serving, 0, 1, commit("g", 7));
-    round(&mut serving, 1, 2, fetch());
+    bundle(&mut serving, 0, 0, commit("g", 6));
+    let (_, append) = bundle(&mut serving, 0, 1, commit("g", 7));
+    bundle(&mut serving, 1, 2, fetch());
     let refused = serving.committed(append.unwrap().commit, Err(ErrorCode::NotEnoughReplicas));
     let refused = refused.unwrap_err();
     assert_eq!(refused.code, ErrorCode::NotEnoughReplicas);
@@ -158,7 +158,7 @@ fn whoever_waits_for_a_refused_append_is_told_so() {
     assert_eq!(refused.answers, told, "what was appended before may yet be committed");
 }
 
-/// A decision is applied completely or not at all. Earlier decisions of the same round are kept.
+/// A decision is applied completely or not at all. Earlier decisions of the same bundle are kept.
 #[test]
 fn a_call_whose_records_take_too_much_changes_nothing() {
     let mut serving = serving();
@@ -169,7 +169,7 @@ fn a_call_whose_records_take_too_much_changes_nothing() {
         matches!(refused, Err(Unwritable::TooLarge { max: 2_000 })),
         "{refused:?}"
     );
-    let (_, mut appends) = serving.end_round(Moment(0));
+    let (_, mut appends) = serving.end_bundle(Moment(0));
     let append = appends.pop();
     let append = append.unwrap();
     assert_eq!(append.records.len(), 1);

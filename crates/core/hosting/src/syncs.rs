@@ -1,7 +1,7 @@
 //! Decides how and when the logs of one worker become durable.
 //!
-//! A *flush* is requested by a replica, which waits for the result. Small flushes share one *round* of the journal, and
-//! large flushes sync their segments. One round is written at a time, so a slow disk makes rounds larger instead of
+//! A *flush* is requested by a replica, which waits for the result. Small flushes share one *group commit* of the journal, and
+//! large flushes sync their segments. One group commit is written at a time, so a slow disk makes group commits larger instead of
 //! more numerous. A *background sync* later writes journalled batches to their segments, so that the journal can reuse
 //! its space.
 
@@ -20,11 +20,11 @@ use klamm_types::{Moment, TopicPartition};
 pub struct Limits {
     /// Above this size, writing a partition's batches twice costs more than syncing its segment.
     pub partition_bytes_max: usize,
-    /// A round takes no further flushes once it has this many bytes.
-    pub round_bytes_max: usize,
+    /// A group commit takes no further flushes once it has this many bytes.
+    pub group_commit_bytes_max: usize,
     /// A log with more unsynced bytes is synced at once, because a large sync delays all other I/O on the disk.
     pub unsynced_bytes_max: u64,
-    /// The interval between background syncs while rounds are being written. A file system such as ext4 blocks appends
+    /// The interval between background syncs while group commits are being written. A file system such as ext4 blocks appends
     /// while it commits, and frequent commits are short.
     pub sync_interval: Duration,
 }
@@ -33,7 +33,7 @@ impl Default for Limits {
     fn default() -> Limits {
         Limits {
             partition_bytes_max: 128 << 10,
-            round_bytes_max: 4 << 20,
+            group_commit_bytes_max: 4 << 20,
             unsynced_bytes_max: 1 << 20,
             sync_interval: Duration::from_millis(50),
         }
@@ -77,10 +77,10 @@ pub enum Event {
     JournalOpened,
     /// The worker has handled a group of commands, so the requested flushes may start.
     Start,
-    /// The journal has no room for the planned round until more segments are synced.
-    RoundRefused,
-    RoundWritten,
-    RoundFailed,
+    /// The journal has no room for the planned group commit until more segments are synced.
+    GroupCommitRefused,
+    GroupCommitWritten,
+    GroupCommitFailed,
     /// The journal needs the space of this partition's batches, or the partition has become idle.
     SyncDue(TopicPartition),
     /// After a failure the log stays unsynced, so the journal keeps its batches.
@@ -93,8 +93,8 @@ pub enum Effect {
     Complete(FlushOrder),
     /// Sync the segments, and then tell the replica.
     Flush(FlushOrder),
-    /// Write the backlogs of [`Scheduler::round`] to the journal. One of the three round events MUST follow.
-    WriteRound,
+    /// Write the backlogs of [`Scheduler::group_commit`] to the journal. One of the three group commit events MUST follow.
+    WriteGroupCommit,
     /// Sync the segments in the background. `SyncEnded` MUST follow.
     Sync(TopicPartition),
     /// The journal may overwrite this partition's batches.
@@ -110,10 +110,10 @@ pub struct Scheduler {
     has_journal: bool,
     /// Flushes requested since the last [`Event::Start`].
     requested: Vec<FlushOrder>,
-    /// Flushes that wait for the next round.
+    /// Flushes that wait for the next group commit.
     waiting: Vec<FlushOrder>,
-    /// The flushes of the round in progress.
-    round: Vec<FlushOrder>,
+    /// The flushes of the group commit in progress.
+    group_commit: Vec<FlushOrder>,
     syncing: BTreeSet<TopicPartition>,
     last_sync: Moment,
 }
@@ -128,7 +128,7 @@ impl Scheduler {
             has_journal: false,
             requested: Vec::new(),
             waiting: Vec::new(),
-            round: Vec::new(),
+            group_commit: Vec::new(),
             syncing: BTreeSet::new(),
             last_sync: Moment::default(),
         }
@@ -139,20 +139,20 @@ impl Scheduler {
         self.requested.push(order);
     }
 
-    /// The flushes that the round in progress completes.
-    pub fn round(&self) -> &[FlushOrder] {
-        &self.round
+    /// The flushes that the group commit in progress completes.
+    pub fn group_commit(&self) -> &[FlushOrder] {
+        &self.group_commit
     }
 
     pub fn step(&mut self, now: Moment, event: Event, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
         match event {
             Event::JournalOpened => self.has_journal = true,
             Event::Start => self.start(logs, effects),
-            Event::RoundWritten if self.has_journal => self.round_written(now, logs, effects),
-            Event::RoundWritten | Event::RoundRefused => self.abandon_round(logs, effects),
-            Event::RoundFailed => {
+            Event::GroupCommitWritten if self.has_journal => self.group_commit_written(now, logs, effects),
+            Event::GroupCommitWritten | Event::GroupCommitRefused => self.abandon_group_commit(logs, effects),
+            Event::GroupCommitFailed => {
                 self.close_journal(effects);
-                self.abandon_round(logs, effects);
+                self.abandon_group_commit(logs, effects);
             }
             Event::SyncDue(partition) => self.sync(now, partition, logs(partition), effects),
             Event::SyncEnded(partition) => {
@@ -168,13 +168,13 @@ impl Scheduler {
                 Lane::InSync | Lane::CatchUp => effects.extend(without_journal(order, logs(order.partition))),
             }
         }
-        if self.round.is_empty() {
-            self.plan_round(logs, effects);
+        if self.group_commit.is_empty() {
+            self.plan_group_commit(logs, effects);
         }
     }
 
-    fn plan_round(&mut self, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
-        let (first, mut round_bytes) = (effects.len(), 0);
+    fn plan_group_commit(&mut self, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
+        let (first, mut group_commit_bytes) = (effects.len(), 0);
         self.waiting.retain(|&order| {
             let state = logs(order.partition);
             let backlog = match state {
@@ -184,26 +184,26 @@ impl Scheduler {
             match backlog {
                 Backlog::Empty => effects.push(Effect::Complete(order)),
                 Backlog::InMemory(bytes) if bytes <= self.limits.partition_bytes_max => {
-                    if round_bytes >= self.limits.round_bytes_max {
+                    if group_commit_bytes >= self.limits.group_commit_bytes_max {
                         return true;
                     }
-                    round_bytes += bytes;
-                    self.round.push(order);
+                    group_commit_bytes += bytes;
+                    self.group_commit.push(order);
                 }
                 Backlog::InMemory(_) | Backlog::NeedsSync => effects.extend(without_journal(order, state)),
             }
             false
         });
-        if !self.round.is_empty() {
+        if !self.group_commit.is_empty() {
             // The small write reaches the disk before the large syncs do.
-            effects.insert(first, Effect::WriteRound);
+            effects.insert(first, Effect::WriteGroupCommit);
         }
     }
 
-    fn round_written(&mut self, now: Moment, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
-        let mut round = std::mem::take(&mut self.round);
+    fn group_commit_written(&mut self, now: Moment, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
+        let mut group_commit = std::mem::take(&mut self.group_commit);
         let mut largest = None;
-        for order in round.drain(..) {
+        for order in group_commit.drain(..) {
             let state = logs(order.partition);
             if !matches!(state, LogState::Gone | LogState::Busy) {
                 effects.push(Effect::Complete(order));
@@ -215,7 +215,7 @@ impl Scheduler {
                 }
             }
         }
-        self.round = round;
+        self.group_commit = group_commit;
         if let Some((_, partition)) = largest
             && now.since(self.last_sync) >= self.limits.sync_interval
         {
@@ -223,8 +223,8 @@ impl Scheduler {
         }
     }
 
-    fn abandon_round(&mut self, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
-        for order in self.round.drain(..) {
+    fn abandon_group_commit(&mut self, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
+        for order in self.group_commit.drain(..) {
             effects.extend(without_journal(order, logs(order.partition)));
         }
     }

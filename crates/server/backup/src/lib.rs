@@ -29,7 +29,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use failure::Failure;
 use leader::Leader;
-use rounds::Rounds;
+use rounds::RoundScheduler;
 
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -95,7 +95,7 @@ async fn act_as_backup_broker(port: &BackupPort) {
 async fn take_and_sweep(port: BackupPort) {
     tracing::info!("this broker now takes the restore points");
     let repairs = Repairs::default();
-    let rounds = Rounds::new(port.clone(), repairs.clone());
+    let rounds = RoundScheduler::new(port.clone(), repairs.clone());
     tokio::join!(
         rounds.run(),
         sweep::run(&port, Some(&repairs)),

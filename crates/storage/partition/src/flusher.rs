@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use klamm_hosting::syncs::{self, Backlog, Effect, FlushOrder, Limits, LogState, Scheduler};
 use klamm_log::{
-    FlushError, FlushJob, FlushedTo, Journal, JournalWrite, Journalled, Log, ROUND_BYTES_MAX, Round, Spare,
+    FlushError, FlushJob, FlushedTo, GROUP_COMMIT_BYTES_MAX, GroupCommit, Journal, JournalWrite, Journalled, Log, Spare,
 };
 use klamm_replication::{Event, IoFault};
 use klamm_types::{Moment, TopicPartition, chain};
@@ -39,7 +39,7 @@ pub enum DiskJob {
     Flush(FlushOrder, FlushJob),
     /// A background sync.
     Sync(TopicPartition, FlushJob),
-    Round(JournalWrite),
+    GroupCommit(JournalWrite),
 }
 
 /// The result of a [`DiskJob`].
@@ -47,7 +47,7 @@ pub enum DiskJob {
 pub enum DiskResult {
     Flush(FlushOrder, Result<FlushedTo, FlushError>),
     Sync(TopicPartition, Result<FlushedTo, FlushError>),
-    Round(std::io::Result<Spare>),
+    GroupCommit(std::io::Result<Spare>),
 }
 
 impl DiskJob {
@@ -55,7 +55,7 @@ impl DiskJob {
         match self {
             DiskJob::Flush(order, job) => DiskResult::Flush(order, job.run()),
             DiskJob::Sync(partition, job) => DiskResult::Sync(partition, job.run()),
-            DiskJob::Round(write) => DiskResult::Round(write.run()),
+            DiskJob::GroupCommit(write) => DiskResult::GroupCommit(write.run()),
         }
     }
 }
@@ -66,19 +66,20 @@ pub struct Flusher {
     scheduler: Scheduler,
     /// `None` while the journal is being created, or if the disk is too small.
     journal: Option<Journal>,
-    /// The journal takes no more rounds, but may still have the only durable copy of some batches.
+    /// The journal takes no more group commits, but may still have the only durable copy of some batches.
     has_journal_failed: bool,
-    /// How far the round in progress makes each of its logs durable.
+    /// How far the group commit in progress makes each of its logs durable.
     journalled: Vec<(TopicPartition, Journalled)>,
     tasks: VecDeque<FlushTask>,
     /// These two are empty between calls, and kept to save allocations.
-    round: Round,
+    group_commit: GroupCommit,
     effects: Vec<Effect>,
 }
 
 impl Flusher {
     pub fn new(limits: Limits) -> Flusher {
-        let is_readable = limits.round_bytes_max <= ROUND_BYTES_MAX && limits.partition_bytes_max < ROUND_BYTES_MAX;
+        let is_readable = limits.group_commit_bytes_max <= GROUP_COMMIT_BYTES_MAX
+            && limits.partition_bytes_max < GROUP_COMMIT_BYTES_MAX;
         assert!(is_readable, "recovery takes a larger round for damage");
         Flusher {
             scheduler: Scheduler::new(limits),
@@ -86,7 +87,7 @@ impl Flusher {
             has_journal_failed: false,
             journalled: Vec::new(),
             tasks: VecDeque::new(),
-            round: Round::default(),
+            group_commit: GroupCommit::default(),
             effects: Vec::new(),
         }
     }
@@ -111,9 +112,9 @@ impl Flusher {
         self.tasks.pop_front()
     }
 
-    /// The number of flushes that the round in progress completes.
-    pub fn round_size(&self) -> usize {
-        self.scheduler.round().len()
+    /// The number of flushes that the group commit in progress completes.
+    pub fn group_commit_size(&self) -> usize {
+        self.scheduler.group_commit().len()
     }
 
     /// Syncs the segments of a partition in the background.
@@ -176,7 +177,7 @@ impl Flusher {
                 }
                 self.step(now, syncs::Event::SyncEnded(partition), logs);
             }
-            DiskResult::Round(Ok(spare)) => {
+            DiskResult::GroupCommit(Ok(spare)) => {
                 if let Some(journal) = &mut self.journal {
                     journal.written(spare);
                     for &(partition, done) in &self.journalled {
@@ -185,11 +186,11 @@ impl Flusher {
                         }
                     }
                 }
-                self.step(now, syncs::Event::RoundWritten, logs);
+                self.step(now, syncs::Event::GroupCommitWritten, logs);
             }
-            DiskResult::Round(Err(error)) => {
+            DiskResult::GroupCommit(Err(error)) => {
                 tracing::error!(%error, "writing the journal failed; falling back to syncing segments");
-                self.step(now, syncs::Event::RoundFailed, logs);
+                self.step(now, syncs::Event::GroupCommitFailed, logs);
             }
         }
     }
@@ -240,32 +241,32 @@ impl Flusher {
             }
             Effect::Flush(order) => return Some(FlushTask::Run(DiskJob::Flush(order, job(order.partition)?))),
             Effect::Sync(partition) => return Some(FlushTask::Run(DiskJob::Sync(partition, job(partition)?))),
-            Effect::WriteRound => self.write_round(now, logs),
+            Effect::WriteGroupCommit => self.write_group_commit(now, logs),
             Effect::Forget(partition) => self.forget(partition),
             Effect::CloseJournal => self.has_journal_failed = true,
         }
         None
     }
 
-    fn write_round(&mut self, now: Moment, logs: &dyn Logs) {
-        match self.place_round(logs) {
-            Some(write) => self.tasks.push_back(FlushTask::Run(DiskJob::Round(write))),
+    fn write_group_commit(&mut self, now: Moment, logs: &dyn Logs) {
+        match self.place_group_commit(logs) {
+            Some(write) => self.tasks.push_back(FlushTask::Run(DiskJob::GroupCommit(write))),
             None => {
-                self.round = Round::default();
-                self.step(now, syncs::Event::RoundRefused, logs);
+                self.group_commit = GroupCommit::default();
+                self.step(now, syncs::Event::GroupCommitRefused, logs);
             }
         }
         let owing = self.journal.as_mut().map(Journal::take_owing);
         self.sync_all(now, owing.unwrap_or_default(), logs);
     }
 
-    fn place_round(&mut self, logs: &dyn Logs) -> Option<JournalWrite> {
+    fn place_group_commit(&mut self, logs: &dyn Logs) -> Option<JournalWrite> {
         self.journalled.clear();
-        for &FlushOrder { partition, .. } in self.scheduler.round() {
-            let done = self.round.add(partition, logs.log(partition)?)?;
+        for &FlushOrder { partition, .. } in self.scheduler.group_commit() {
+            let done = self.group_commit.add(partition, logs.log(partition)?)?;
             self.journalled.push((partition, done));
         }
-        self.journal.as_mut()?.place(&mut self.round)
+        self.journal.as_mut()?.place(&mut self.group_commit)
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use klamm_hosting::{Disposal, NamedPartition};
 use klamm_log::disk::sim::{Effect, Fault, Operation};
-use klamm_log::{CompactionRules, Disk, Exchanged, Journal, Log, LogConfig, Round, SimDisk, UnflushedMark};
+use klamm_log::{CompactionRules, Disk, Exchanged, GroupCommit, Journal, Log, LogConfig, SimDisk, UnflushedMark};
 use klamm_record::{Batch, BatchBuilder, BatchOptions};
 use klamm_replication::{Limits, OpenedLog, ProducerTable, Replica};
 use klamm_types::{BrokerEpoch, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, TopicId, TopicPartition};
@@ -190,9 +190,9 @@ fn the_journal_of_an_earlier_stay_does_not_replay_into_a_returned_log() {
         log.flush().unwrap();
         write(&mut log, 3..8, 1);
         let mut journal = Journal::create(&home, Path::new("/journal.0"), (64 << 10, 5), &mut || ()).unwrap();
-        let mut round = Round::default();
-        assert!(round.add(named("t-0").id, &log).is_some());
-        journal.place(&mut round).unwrap().run().unwrap();
+        let mut group_commit = GroupCommit::default();
+        assert!(group_commit.add(named("t-0").id, &log).is_some());
+        journal.place(&mut group_commit).unwrap().run().unwrap();
 
         let mut moved = complete(&mut future(&data_dir(&away)), &mut log, OpenedLog::default()).unwrap();
         data.retire(&named("t-0"), Some(log), Disposal::Delete).unwrap();

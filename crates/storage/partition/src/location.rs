@@ -132,7 +132,7 @@ impl Disk for Location {
 #[cfg(test)]
 mod tests {
     use klamm_hosting::{NamedPartition, RenameOutcome};
-    use klamm_log::{Journal, LogConfig, Round, SimDisk};
+    use klamm_log::{GroupCommit, Journal, LogConfig, SimDisk};
     use klamm_types::{Offset, TopicId, TopicPartition};
 
     use super::*;
@@ -168,9 +168,9 @@ mod tests {
             Some(log.size_bytes())
         );
         let mut journal = Journal::create(&disk, Path::new("/journal.0"), (64 << 10, 5), &mut || ()).unwrap();
-        let mut round = Round::default();
-        assert!(round.add(renamed.id, &log).is_some());
-        journal.place(&mut round).unwrap().run().unwrap();
+        let mut group_commit = GroupCommit::default();
+        assert!(group_commit.add(renamed.id, &log).is_some());
+        journal.place(&mut group_commit).unwrap().run().unwrap();
         disk.crash(&mut |_| 0);
 
         let layout = JournalLayout {

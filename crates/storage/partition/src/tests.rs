@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use klamm_hosting::NamedPartition;
 use klamm_log::disk::sim::{Effect, Fault, Operation};
-use klamm_log::{Journal, JournalContent, Log, LogConfig, Round, SimDisk};
+use klamm_log::{GroupCommit, Journal, JournalContent, Log, LogConfig, SimDisk};
 use klamm_record::{Batch, BatchBuilder, BatchOptions};
 use klamm_replication::{Event, Limits, OpenedLog, Replica};
 use klamm_types::{
@@ -96,9 +96,9 @@ fn what_comes_back_from_a_journal_is_not_committed() {
     log.flush().unwrap();
     append_at(&mut log, 3..4);
     let mut journal = Journal::create(&disk, path, (64 << 10, 5), &mut || ()).unwrap();
-    let mut round = Round::default();
-    assert!(round.add(PARTITION, &log).is_some());
-    journal.place(&mut round).unwrap().run().unwrap();
+    let mut group_commit = GroupCommit::default();
+    assert!(group_commit.add(PARTITION, &log).is_some());
+    journal.place(&mut group_commit).unwrap().run().unwrap();
     log.truncate_to(Offset(3)).unwrap();
     append_at(&mut log, 3..6);
     disk.crash(&mut |_| 0);

@@ -23,7 +23,7 @@ pub struct Outage {
 pub struct Group {
     name: String,
     partitions: Vec<TopicPartition>,
-    rounds: Mutex<Rounds>,
+    rounds: Mutex<CommitRange>,
     /// Held during a commit and its retries, so that an old round is not sent again after a newer one.
     committing: tokio::sync::Mutex<()>,
 }
@@ -48,11 +48,11 @@ impl Group {
         &self.name
     }
 
-    fn rounds(&self) -> Rounds {
+    fn rounds(&self) -> CommitRange {
         *self.rounds.lock()
     }
 
-    fn change(&self, change: impl FnOnce(&mut Rounds)) {
+    fn change(&self, change: impl FnOnce(&mut CommitRange)) {
         change(&mut self.rounds.lock());
     }
 
@@ -127,7 +127,7 @@ const ROUND: i64 = 1_000_000;
 /// round. A commit without an answer may or may not have been stored, so a fetched offset may be from any round between
 /// the last acknowledged one and the last one tried.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Rounds {
+struct CommitRange {
     pub acknowledged: i64,
     pub tried: i64,
 }
@@ -160,7 +160,7 @@ fn offset(round: i64, partition: i32) -> i64 {
     round * ROUND + i64::from(partition)
 }
 
-impl Rounds {
+impl CommitRange {
     /// Checks fetched offsets against these rounds, which must be read before the fetch. `tried` must be read after it,
     /// because further commits may have been tried meanwhile.
     pub fn judge(self, tried: i64, partitions: i32, found: impl Fn(i32) -> Option<i64>) -> Wrong {
@@ -182,7 +182,7 @@ impl Rounds {
 mod tests {
     use super::*;
 
-    const ROUNDS: Rounds = Rounds {
+    const ROUNDS: CommitRange = CommitRange {
         acknowledged: 2,
         tried: 3,
     };
@@ -212,7 +212,7 @@ mod tests {
         let wrong = judged([Some(offset(2, 1)), Some(offset(2, 1)), Some(offset(2, 2))]);
         assert_eq!((wrong.foreign, wrong.older, wrong.lost), (1, 0, 0));
         // Nothing was acknowledged, so nothing can be missing.
-        let none = Rounds::default();
+        let none = CommitRange::default();
         assert!(none.judge(1, 1, |_| None).is_nothing());
     }
 }

@@ -88,7 +88,7 @@ impl Args {
     }
 }
 
-/// The results of one round, which has a group of its own.
+/// The results of one run, which has a group of its own.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Measured {
     /// From the first subscription; `None`: no stable assignment in time.
@@ -108,7 +108,7 @@ pub struct Spread {
     pub max: f64,
 }
 
-/// The results of all rounds.
+/// The results of all runs.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Report {
     pub what: &'static str,
@@ -128,7 +128,7 @@ pub(super) async fn run(common: &Common, args: &Args) -> Result<ExitCode, Failur
     let mut runs = Vec::new();
     for number in 0..args.runs.max(1) {
         let group = format!("klamm-bench-{:08x}-{number}", rand::random::<u32>());
-        runs.push(Round::new(common, args, &group).await?.measure().await?);
+        runs.push(PreparedRun::new(common, args, &group).await?.measure().await?);
     }
     let report = report(args, runs);
     output::print(common.output, &report, to_text)?;
@@ -262,17 +262,17 @@ struct Member {
     task: JoinHandle<anyhow::Result<()>>,
 }
 
-/// One round with connected clients, ready to be measured.
-struct Round {
+/// One run with connected clients, ready to be measured.
+struct PreparedRun {
     args: Args,
     group: String,
     admin: Client,
     clients: Vec<Client>,
 }
 
-impl Round {
+impl PreparedRun {
     /// Connects the members and waits until the group's coordinator answers.
-    pub async fn new(common: &Common, args: &Args, group: &str) -> Result<Round, Failure> {
+    pub async fn new(common: &Common, args: &Args, group: &str) -> Result<PreparedRun, Failure> {
         let admin = connect(common).await?;
         let mut clients = Vec::new();
         while clients.len() < usize::from(args.members) {
@@ -280,7 +280,7 @@ impl Round {
             clients.extend(try_join_all((0..count).map(|_| connect(common))).await?);
         }
         admin.admin().list_group_offsets(group).await?;
-        Ok(Round {
+        Ok(PreparedRun {
             args: args.clone(),
             group: group.to_owned(),
             admin,

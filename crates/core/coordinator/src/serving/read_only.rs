@@ -16,7 +16,7 @@ impl<S: Coordinator> Serving<S> {
         {
             return self.accept(at, decided);
         }
-        self.round
+        self.bundle
             .told
             .answers
             .push((id, Err(ErrorCode::CoordinatorNotAvailable)));

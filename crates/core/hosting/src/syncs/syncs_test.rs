@@ -2,12 +2,12 @@
 
 use klamm_types::{PartitionId, TopicId};
 
-use super::Effect::{CloseJournal, Complete, Flush, Forget, Sync, WriteRound};
+use super::Effect::{CloseJournal, Complete, Flush, Forget, Sync, WriteGroupCommit};
 use super::*;
 
 const LIMITS: Limits = Limits {
     partition_bytes_max: 100,
-    round_bytes_max: 150,
+    group_commit_bytes_max: 150,
     unsynced_bytes_max: 1000,
     sync_interval: Duration::from_millis(50),
 };
@@ -81,14 +81,14 @@ fn only_small_flushes_of_in_sync_replicas_use_the_journal() {
         appended(1),
     ]);
     let expected = [
-        WriteRound,
+        WriteGroupCommit,
         Flush(order(0)),
         Flush(order(2)),
         Complete(order(3)),
         Complete(order(4)),
     ];
     assert_eq!(stage.flush(0..7), expected);
-    assert_eq!(stage.scheduler.round(), [order(1)]);
+    assert_eq!(stage.scheduler.group_commit(), [order(1)]);
 
     let lane = Lane::CatchUp;
     let catch_up = FlushOrder { lane, ..order(7) };
@@ -97,48 +97,48 @@ fn only_small_flushes_of_in_sync_replicas_use_the_journal() {
 }
 
 #[test]
-fn one_round_of_limited_size_is_written_at_a_time() {
+fn one_group_commit_of_limited_size_is_written_at_a_time() {
     let mut stage = Stage::with_journal(&[appended(80); 4]);
-    assert_eq!(stage.flush(0..3), [WriteRound]);
+    assert_eq!(stage.flush(0..3), [WriteGroupCommit]);
     assert_eq!(stage.flush([3]), []);
     assert_eq!(
-        stage.step(Event::RoundWritten),
+        stage.step(Event::GroupCommitWritten),
         [Complete(order(0)), Complete(order(1))]
     );
-    assert_eq!(stage.step(Event::Start), [WriteRound]);
+    assert_eq!(stage.step(Event::Start), [WriteGroupCommit]);
     stage.logs[2] = LogState::Busy;
-    assert_eq!(stage.step(Event::RoundWritten), [Complete(order(3))]);
+    assert_eq!(stage.step(Event::GroupCommitWritten), [Complete(order(3))]);
     assert_eq!(stage.step(Event::Start), []);
 }
 
 #[test]
 fn segments_take_over_when_the_journal_is_full_or_fails() {
     let mut stage = Stage::with_journal(&[appended(10); 3]);
-    assert_eq!(stage.flush([0]), [WriteRound]);
-    assert_eq!(stage.step(Event::RoundRefused), [Flush(order(0))]);
-    assert_eq!(stage.flush([1]), [WriteRound]);
+    assert_eq!(stage.flush([0]), [WriteGroupCommit]);
+    assert_eq!(stage.step(Event::GroupCommitRefused), [Flush(order(0))]);
+    assert_eq!(stage.flush([1]), [WriteGroupCommit]);
     assert_eq!(stage.flush([2]), []);
-    assert_eq!(stage.step(Event::RoundFailed), [CloseJournal, Flush(order(1))]);
+    assert_eq!(stage.step(Event::GroupCommitFailed), [CloseJournal, Flush(order(1))]);
     assert_eq!(stage.flush([0]), [Flush(order(0)), Flush(order(2))]);
 }
 
 #[test]
 fn background_syncs_follow_time_and_size() {
     let mut stage = Stage::with_journal(&[appended(10), appended(20)]);
-    let syncs_after_round = |stage: &mut Stage| {
-        assert_eq!(stage.flush(0..2), [WriteRound]);
-        let mut effects = stage.step(Event::RoundWritten);
+    let syncs_after_group_commit = |stage: &mut Stage| {
+        assert_eq!(stage.flush(0..2), [WriteGroupCommit]);
+        let mut effects = stage.step(Event::GroupCommitWritten);
         effects.retain(|effect| !matches!(effect, Complete(_)));
         effects
     };
-    assert_eq!(syncs_after_round(&mut stage), []);
+    assert_eq!(syncs_after_group_commit(&mut stage), []);
     stage.now = Moment(0) + LIMITS.sync_interval;
-    assert_eq!(syncs_after_round(&mut stage), [Sync(id(1))], "the largest log");
+    assert_eq!(syncs_after_group_commit(&mut stage), [Sync(id(1))], "the largest log");
     stage.logs[0] = unsynced(1001, Backlog::InMemory(10));
-    assert_eq!(syncs_after_round(&mut stage), [Sync(id(0))]);
-    assert_eq!(syncs_after_round(&mut stage), [], "one sync per log at a time");
+    assert_eq!(syncs_after_group_commit(&mut stage), [Sync(id(0))]);
+    assert_eq!(syncs_after_group_commit(&mut stage), [], "one sync per log at a time");
     assert_eq!(stage.step(Event::SyncEnded(id(0))), []);
-    assert_eq!(syncs_after_round(&mut stage), [Sync(id(0))]);
+    assert_eq!(syncs_after_group_commit(&mut stage), [Sync(id(0))]);
 }
 
 #[test]
@@ -154,5 +154,5 @@ fn the_journal_keeps_batches_that_no_synced_segment_has() {
         [Sync(id(0))],
         "the first sync has failed"
     );
-    assert_eq!(stage.flush([0]), [WriteRound]);
+    assert_eq!(stage.flush([0]), [WriteGroupCommit]);
 }

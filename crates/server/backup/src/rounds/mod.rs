@@ -32,7 +32,7 @@ const CLOCK_SKEW_MS: i64 = 1000;
 /// The schedule is computed again after this time, in case the clock has jumped.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-pub(crate) struct Rounds {
+pub(crate) struct RoundScheduler {
     port: BackupPort,
     repairs: Repairs,
     metadata: Option<StoredMetadata>,
@@ -45,9 +45,9 @@ pub(crate) struct Rounds {
     held: Duration,
 }
 
-impl Rounds {
-    pub fn new(port: BackupPort, repairs: Repairs) -> Rounds {
-        Rounds {
+impl RoundScheduler {
+    pub fn new(port: BackupPort, repairs: Repairs) -> RoundScheduler {
+        RoundScheduler {
             port,
             repairs,
             metadata: None,

@@ -1,7 +1,7 @@
 //! The task of one shard, of groups or of transactions: loads it, passes it calls and the time, appends its decisions,
 //! and replies when they are committed.
 //!
-//! The core (`Serving`) decides which decisions form a batch, and which reply waits for which append. A round is
+//! The core (`Serving`) decides which decisions form a batch, and which reply waits for which append. A bundle is
 //! appended only after the one before it has got its offsets, so nothing follows a refused append. A refused append
 //! ends the task and drops the shard's state. Open calls then get NOT_COORDINATOR, and the supervisor starts another
 //! shard if this broker still leads. Below the minimum ISR, calls that would write are refused before they change any state.
@@ -216,7 +216,7 @@ impl<K: Kind> Served<'_, K> {
             () = tokio::time::sleep_until(self.hold_ends), if is_held => Ok(()),
             news = self.kind.news(), if !is_held => {
                 self.kind.take(self.source, &mut self.core, news.ok_or(End::Stopping)?)?;
-                self.end_round().await
+                self.end_bundle().await
             }
             () = tokio::time::sleep_until(due), if !is_held => self.tick().await,
             ask = self.asks.recv(), if self.core.has_room() => self.asked(ask.ok_or(End::Stopping)?).await,
@@ -247,7 +247,7 @@ impl<K: Kind> Served<'_, K> {
         }
     }
 
-    /// Handles a call and those queued behind it, up to the size of one round.
+    /// Handles a call and those queued behind it, up to the size of one bundle.
     async fn asked(&mut self, first: Ask<K::Shard>) -> Result<(), End> {
         let is_read_only = self.is_under_min_isr();
         let mut next = Some(first);
@@ -265,13 +265,13 @@ impl<K: Kind> Served<'_, K> {
                 Ok(changes) => self.kind.observe(&changes),
                 Err(error) => tracing::info!(%error, "a request produced a record that cannot be written"),
             }
-            next = if self.core.round_is_full() {
+            next = if self.core.bundle_is_full() {
                 None
             } else {
                 self.asks.try_recv().ok()
             };
         }
-        self.end_round().await
+        self.end_bundle().await
     }
 
     async fn tick(&mut self) -> Result<(), End> {
@@ -279,14 +279,14 @@ impl<K: Kind> Served<'_, K> {
         let ticked = self.core.tick(self.source.at())?;
         self.kind.observe(&ticked.changes);
         self.inner.metrics.late_ticks.add(u64::from(ticked.was_late));
-        self.end_round().await
+        self.end_bundle().await
     }
 
-    async fn end_round(&mut self) -> Result<(), End> {
+    async fn end_bundle(&mut self) -> Result<(), End> {
         if cfg!(debug_assertions) {
             self.core.shard().validate().map_err(End::Invalid)?;
         }
-        let (told, appends) = self.core.end_round(self.now());
+        let (told, appends) = self.core.end_bundle(self.now());
         self.tell(told);
         for append in appends {
             self.append(append).await?;

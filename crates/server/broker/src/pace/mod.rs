@@ -2,6 +2,6 @@
 //! processor time, network and disk.
 
 pub mod background;
+pub mod bursts;
 pub mod chores;
-pub mod rounds;
 pub mod turns;

@@ -30,7 +30,7 @@ use crate::progress::Progress;
 use crate::source::describe;
 use partition::{CopierId, Partition, Written};
 use remote::{Exchanged, Remote, RemoteError};
-use requests::Round;
+use requests::BrokerQueries;
 pub(crate) use requests::wall_clock;
 pub(crate) use writer::Writer;
 
@@ -39,8 +39,8 @@ const TICK: Duration = Duration::from_millis(100);
 const FETCH_WAIT_MS: i32 = 500;
 /// How long a fetch waits for partitions that are still writing, before it leaves them out.
 const STRAGGLER_WAIT: Duration = Duration::from_millis(50);
-/// A round without records takes at least this long, so that the fetcher never spins.
-const EMPTY_ROUND_MIN: Duration = Duration::from_millis(10);
+/// An exchange without records takes at least this long, so that the fetcher never spins.
+const EMPTY_EXCHANGE_MIN: Duration = Duration::from_millis(10);
 /// Responses of one source broker that may be in memory.
 const RESPONSES_MAX: usize = 3;
 /// Regular lookups find the successor of a leader that has silently stopped serving.
@@ -76,7 +76,12 @@ struct SourceBroker {
 
 enum Event {
     LookedUp(Remote, Result<Cluster, RemoteError>),
-    Exchanged(NodeId, Round, OwnedSemaphorePermit, Result<Exchanged, RemoteError>),
+    Exchanged(
+        NodeId,
+        BrokerQueries,
+        OwnedSemaphorePermit,
+        Result<Exchanged, RemoteError>,
+    ),
     Written(CopierId, Result<Written, PartitionError>),
     /// The reports that the controller has committed.
     Reported(Vec<(CopierId, Report)>),
@@ -310,23 +315,23 @@ impl Fetcher {
                 continue;
             }
             partitions.sort_by_key(|partition| partition.served_at);
-            let round = Round {
+            let queries = BrokerQueries {
                 parts: partitions.into_iter().filter_map(Partition::part).collect(),
                 wait_ms: if has_stragglers { 0 } else { FETCH_WAIT_MS },
                 bytes_max: self.pacer.fetch_bytes().min(self.writer.fetch_bytes_max()),
             };
-            if round.parts.is_empty() {
+            if queries.parts.is_empty() {
                 continue;
             }
             broker.idle_since = None;
             let (remote, connection) = (self.remote.clone(), broker.connection.take());
             self.operations.spawn(async move {
-                let result = remote.exchange(node, connection, &round).await;
+                let result = remote.exchange(node, connection, &queries).await;
                 // Kafka may answer at once without records, for example before a gap at the end of its log.
                 if result.as_ref().is_ok_and(|exchanged| exchanged.answers.bytes == 0) {
-                    sleep_until(now + EMPTY_ROUND_MIN).await;
+                    sleep_until(now + EMPTY_EXCHANGE_MIN).await;
                 }
-                Event::Exchanged(node, round, permit, result)
+                Event::Exchanged(node, queries, permit, result)
             });
         }
         retry_at
@@ -344,13 +349,13 @@ impl Fetcher {
                     Err(error) => self.on_unreachable(None, &error),
                 }
             }
-            Event::Exchanged(node, round, permit, result) => {
+            Event::Exchanged(node, queries, permit, result) => {
                 if let Some(broker) = self.brokers.get_mut(&node) {
                     broker.idle_since = Some(Instant::now());
                     broker.connection = result.as_ref().ok().map(|exchanged| exchanged.connection.clone());
                 }
                 match result {
-                    Ok(exchanged) => self.on_exchanged(round, &Arc::new(permit), exchanged),
+                    Ok(exchanged) => self.on_exchanged(queries, &Arc::new(permit), exchanged),
                     Err(error) => self.on_unreachable(Some(node), &error),
                 }
             }
@@ -370,12 +375,12 @@ impl Fetcher {
         }
     }
 
-    fn on_exchanged(&mut self, round: Round, response: &Arc<OwnedSemaphorePermit>, exchanged: Exchanged) {
+    fn on_exchanged(&mut self, queries: BrokerQueries, response: &Arc<OwnedSemaphorePermit>, exchanged: Exchanged) {
         let Exchanged {
             mut answers, cluster, ..
         } = exchanged;
         self.pacer.charge(self.moment(), answers.bytes);
-        for part in round.parts {
+        for part in queries.parts {
             if let Some(partition) = self.partitions.get_mut(&part.key)
                 && let Some(answer) = answers.partitions.remove(&part.key)
             {

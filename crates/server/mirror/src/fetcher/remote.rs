@@ -9,7 +9,7 @@ use klamm_metadata::mirror::Link;
 use klamm_types::NodeId;
 use tokio::time::Instant;
 
-use super::requests::{Answers, Round};
+use super::requests::{Answers, BrokerQueries};
 use crate::source::{self, SourceError};
 
 /// While partitions lack a leader, the client is replaced at this age. The new client reads the link's files again,
@@ -74,13 +74,13 @@ impl Remote {
         &self,
         node: NodeId,
         connection: Option<RawConnection>,
-        round: &Round,
+        queries: &BrokerQueries,
     ) -> Result<Exchanged, RemoteError> {
         let connection = match connection {
             Some(connection) => connection,
             None => self.connect(node).await?,
         };
-        let answers = round.send(&connection).await?;
+        let answers = queries.send(&connection).await?;
         let cluster = if answers.unverified.is_empty() {
             Cluster::default()
         } else {

@@ -37,7 +37,7 @@ pub(super) struct Part {
 }
 
 /// The queries for one broker. The broker fills a fetch response in this order.
-pub(super) struct Round {
+pub(super) struct BrokerQueries {
     pub parts: Vec<Part>,
     pub wait_ms: i32,
     pub bytes_max: i32,
@@ -57,7 +57,7 @@ pub(crate) fn wall_clock() -> Timestamp {
     Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-impl Round {
+impl BrokerQueries {
     pub async fn send(&self, connection: &RawConnection) -> Result<Answers, RequestError> {
         let (mut epochs, mut starts, mut fetches) = (Vec::new(), Vec::new(), Vec::new());
         for part in &self.parts {
@@ -89,7 +89,7 @@ impl Round {
         let has_ids = parts.iter().all(|(part, _)| part.source_topic_id.is_some());
         let version = connection.version::<FetchRequest<'_>>(if has_ids { i16::MAX } else { FETCH_BY_NAME })?;
         let mut request = FetchRequest {
-            // The other answers of this round must not wait for new records.
+            // The other answers of this exchange must not wait for new records.
             max_wait_ms: if parts.len() == self.parts.len() {
                 self.wait_ms
             } else {

@@ -21,7 +21,7 @@ use klamm_wire::describe_acls_response::{AclDescription, DescribeAclsResource};
 
 use super::cluster::{CONCURRENCY, Peer, REQUEST_TIMEOUT};
 use super::error::{Error, accepted, code_of};
-use super::task::{Round, update};
+use super::task::{SyncContext, update};
 
 const ANY: i8 = 1;
 const ALL_OPERATIONS: i8 = 2;
@@ -29,24 +29,24 @@ const RULES_PER_REQUEST: usize = 200;
 
 /// `groups` are the groups whose offsets the link copies.
 pub(super) async fn copy(
-    round: &Round,
+    context: &SyncContext,
     cluster: &Cluster,
     groups: &BTreeSet<String>,
     omitted: &mut Vec<Omission>,
 ) -> Result<(), Error> {
-    if !round.link.copy_acls {
+    if !context.link.copy_acls {
         return Ok(());
     }
-    let reply = describe(&round.source, cluster).await?;
-    let Some(source) = read(&round.source, &reply, omitted)? else {
+    let reply = describe(&context.source, cluster).await?;
+    let Some(source) = read(&context.source, &reply, omitted)? else {
         return Ok(());
     };
-    let image = round.port.image();
-    let copied = image.mirror_rules(&round.link.name);
+    let image = context.port.image();
+    let copied = image.mirror_rules(&context.link.name);
     let mut local = Local {
         rules: image.access(),
         copied: &copied,
-        scopes: scopes(round, &image, &copied, groups).await?,
+        scopes: scopes(context, &image, &copied, groups).await?,
     };
     let mut plan = acls::plan(&source, &local);
     let mut checked = groups_in(copied.iter().map(|(rule, _)| rule));
@@ -55,7 +55,7 @@ pub(super) async fn copy(
         let planned = groups_in(plan.steps.iter().map(|&(_, rule)| rule));
         let new = Vec::from_iter(planned.difference(&checked).map(|&group| group.to_owned()));
         checked.extend(planned);
-        let own_groups = own_groups(round, &image, new).await?;
+        let own_groups = own_groups(context, &image, new).await?;
         if own_groups.is_empty() {
             break;
         }
@@ -73,7 +73,7 @@ pub(super) async fn copy(
         omitted.push(Kind::Cluster.warn("ACLs", reason));
         let rules = plan.steps.into_iter().map(|(_, rule)| rule);
         let missing = Vec::from_iter(rules.filter(|&rule| !image.access().contains(rule)));
-        return add_unrecorded(round, &missing).await;
+        return add_unrecorded(context, &missing).await;
     }
     for steps in plan.steps.chunks(RULES_PER_REQUEST) {
         let rule_steps = steps.iter().map(|&(action, rule)| MirrorRuleStep {
@@ -84,10 +84,10 @@ pub(super) async fn copy(
             rule_steps: rule_steps.collect(),
             ..UpdateMirrorRequest::default()
         };
-        update(&round.port, &round.link, request).await?;
+        update(&context.port, &context.link, request).await?;
         let count = |wanted| steps.iter().filter(|(action, _)| *action == wanted).count();
         let (copied, revoked) = (count(Action::Copy), count(Action::Revoke));
-        tracing::info!(mirror = round.link.name, copied, revoked, "updated the copied ACLs");
+        tracing::info!(mirror = context.link.name, copied, revoked, "updated the copied ACLs");
     }
     Ok(())
 }
@@ -118,13 +118,13 @@ pub(super) async fn preview(
 }
 
 async fn scopes<'a>(
-    round: &Round,
+    context: &SyncContext,
     image: &'a Image,
     copied: &'a CopiedRules,
     groups: &'a BTreeSet<String>,
 ) -> Result<BTreeMap<Resource<'a>, Scope>, Error> {
     let mut scopes = BTreeMap::new();
-    for topic in image.mirrored_topics().filter(|topic| topic.link == round.link.name) {
+    for topic in image.mirrored_topics().filter(|topic| topic.link == context.link.name) {
         let scope = if topic.follows_source() {
             Scope::Mirrored
         } else {
@@ -140,10 +140,10 @@ async fn scopes<'a>(
     for resource @ (resource_type, name) in known {
         let scope = match resource_type {
             _ if scopes.contains_key(&resource) => continue,
-            ResourceType::Group if has_promoted && reads_promoted_topic(round, image, name).await? => Scope::Promoted,
+            ResourceType::Group if has_promoted && reads_promoted_topic(context, image, name).await? => Scope::Promoted,
             // The source may have removed the group, or hidden it for a while.
             ResourceType::Group => Scope::Mirrored,
-            _ if image.topic_by_name(name).is_none() && round.link.wants(name) => Scope::Pending,
+            _ if image.topic_by_name(name).is_none() && context.link.wants(name) => Scope::Pending,
             _ => continue,
         };
         scopes.insert(resource, scope);
@@ -157,12 +157,12 @@ fn groups_in<'a>(rules: impl Iterator<Item = AccessRule<'a>>) -> BTreeSet<&'a st
 }
 
 /// The groups that have offsets in topics from elsewhere. The source's users must not gain rights on such a group.
-async fn own_groups(round: &Round, image: &Image, groups: Vec<String>) -> Result<BTreeSet<String>, Error> {
+async fn own_groups(context: &SyncContext, image: &Image, groups: Vec<String>) -> Result<BTreeSet<String>, Error> {
     let is_from_source = |topic: &Arc<MirroredTopic>| {
         let link = image.mirror_link(&topic.link);
-        link.is_some_and(|link| link.source_cluster_id == round.link.source_cluster_id)
+        link.is_some_and(|link| link.source_cluster_id == context.link.source_cluster_id)
     };
-    let reads = stream::iter(groups).map(|group| async move { (local_topics(round, &group).await, group) });
+    let reads = stream::iter(groups).map(|group| async move { (local_topics(context, &group).await, group) });
     let reads: Vec<_> = reads.buffer_unordered(CONCURRENCY).collect().await;
     let mut own = BTreeSet::new();
     for (topics, group) in reads {
@@ -176,15 +176,15 @@ async fn own_groups(round: &Round, image: &Image, groups: Vec<String>) -> Result
     Ok(own)
 }
 
-async fn reads_promoted_topic(round: &Round, image: &Image, group: &str) -> Result<bool, Error> {
-    let names = local_topics(round, group).await?;
+async fn reads_promoted_topic(context: &SyncContext, image: &Image, group: &str) -> Result<bool, Error> {
+    let names = local_topics(context, group).await?;
     let mut topics = names.iter().filter_map(|name| image.mirrored_topic_by_name(name));
-    Ok(topics.any(|topic| topic.link == round.link.name && !topic.follows_source()))
+    Ok(topics.any(|topic| topic.link == context.link.name && !topic.follows_source()))
 }
 
 /// The topics in which the group has offsets here.
-async fn local_topics(round: &Round, group: &str) -> Result<BTreeSet<Arc<str>>, Error> {
-    let local = &round.local;
+async fn local_topics(context: &SyncContext, group: &str) -> Result<BTreeSet<Arc<str>>, Error> {
+    let local = &context.local;
     let (offsets, unreadable) = match local.ask(local.client.admin().try_group_offsets(group)).await {
         Err(error) if error.admin_code() == Some(ErrorCode::GroupIdNotFound) => return Ok(BTreeSet::new()),
         found => found?,
@@ -197,13 +197,13 @@ async fn local_topics(round: &Round, group: &str) -> Result<BTreeSet<Arc<str>>, 
 }
 
 /// Adds ACLs as an administrator does, for a metadata level that can't record their origin.
-async fn add_unrecorded(round: &Round, rules: &[AccessRule<'_>]) -> Result<(), Error> {
+async fn add_unrecorded(context: &SyncContext, rules: &[AccessRule<'_>]) -> Result<(), Error> {
     // A refused DENY rule must end the copy before any ALLOW rule is sent.
     for same_permission in Vec::from_iter(rules.chunk_by(|one, next| one.permission == next.permission)) {
         for rules in same_permission.chunks(RULES_PER_REQUEST) {
             let rules = rules.iter().map(|rule| rule.to_message()).collect();
             let request = controller_request::Request::CreateAccessRules(CreateAccessRulesRequest { rules });
-            if let Reply::CreateAccessRules(reply) = round.port.submit(request, REQUEST_TIMEOUT).await? {
+            if let Reply::CreateAccessRules(reply) = context.port.submit(request, REQUEST_TIMEOUT).await? {
                 for result in reply.results {
                     accepted(result.error_code, result.error_message)?;
                 }

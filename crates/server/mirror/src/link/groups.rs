@@ -16,7 +16,7 @@ use klamm_wire::ListGroupsRequest;
 use super::access;
 use super::cluster::{CONCURRENCY, Offsets, Peer};
 use super::error::{Error, code_of};
-use super::task::Round;
+use super::task::SyncContext;
 use crate::source::describe;
 
 type Committed = BTreeMap<TopicPartition, CommittedOffset>;
@@ -55,7 +55,7 @@ pub(super) struct Names {
 
 /// The inputs that all groups of one pass share.
 struct Scope<'a> {
-    round: &'a Round,
+    context: &'a SyncContext,
     topics: BTreeSet<String>,
     high_watermarks: Offsets,
     pass: Pass,
@@ -65,12 +65,12 @@ impl Groups {
     /// Copies the offsets of the topics in `source`. A failing group does not stop the other groups.
     pub async fn copy(
         &mut self,
-        round: &Round,
+        context: &SyncContext,
         source: &Cluster,
         pass: Pass,
         omitted: &mut Vec<Omission>,
     ) -> Result<(), Error> {
-        let image = round.port.image();
+        let image = context.port.image();
         let intact = source.topics.values().filter(|topic| {
             let local = image.mirrored_topic_by_name(&topic.name);
             local.is_some_and(|local| is_same_topic(local, topic.id))
@@ -81,17 +81,17 @@ impl Groups {
             omitted.extend(self.hidden());
             return Ok(());
         }
-        let local = round.local.metadata(&topics).await?;
+        let local = context.local.metadata(&topics).await?;
         let scope = &Scope {
-            round,
+            context,
             topics: topics.into_iter().collect(),
-            high_watermarks: round.local.ends(&local, IsolationLevel::ReadUncommitted).await,
+            high_watermarks: context.local.ends(&local, IsolationLevel::ReadUncommitted).await,
             pass,
         };
         // No broker lists a group whose coordinator is offline.
         let mut names = Names::default();
         names.consumer.extend(self.known.keys().cloned());
-        let listed = list(&round.source, source, &mut names).await;
+        let listed = list(&context.source, source, &mut names).await;
         let mut outcome = listed.or_else(|error| uncopied(ALL, error).map(|item| omitted.push(item)));
         names.consumer.retain(|name| !names.share.contains(name));
         let (known, share) = (&self.known, &names.share);
@@ -125,10 +125,10 @@ impl Groups {
             }
         }
         if pass == Pass::Final {
-            check_coordinators(&round.source).await?;
+            check_coordinators(&context.source).await?;
         }
         if self.are_hidden.is_none() || pass == Pass::Final {
-            self.are_hidden = Some(access::hides_groups(&round.source, source).await?);
+            self.are_hidden = Some(access::hides_groups(&context.source, source).await?);
         }
         self.visible_max = self.visible_max.max(self.known.len());
         omitted.extend(self.hidden());
@@ -163,7 +163,7 @@ impl Copied {
 
 impl Scope<'_> {
     async fn copy(&self, group: &str, before: Option<&Copied>) -> Result<Copied, Error> {
-        let Round { source, local, .. } = self.round;
+        let SyncContext { source, local, .. } = self.context;
         let mut copied = Copied::default();
         for (key, mut committed) in read(source, group, &self.topics, self.pass).await? {
             // An offset beyond the high watermark would make a consumer reset its position.
@@ -192,11 +192,11 @@ impl Scope<'_> {
 
     /// A share group lacks nothing once the operator has set its start offsets here.
     async fn check_share_group(&self, group: &str) -> Result<Copied, Error> {
-        let theirs = read_share(&self.round.source, group, &self.topics).await?;
+        let theirs = read_share(&self.context.source, group, &self.topics).await?;
         if theirs.is_empty() {
             return Ok(Copied::default());
         }
-        let ours = match read_share(&self.round.local, group, &self.topics).await {
+        let ours = match read_share(&self.context.local, group, &self.topics).await {
             Err(error) if error.is_lasting() => BTreeSet::new(),
             ours => ours?,
         };

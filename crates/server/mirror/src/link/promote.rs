@@ -10,17 +10,17 @@ use klamm_types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::cluster::{CONCURRENCY, Offsets, Peer};
 use super::error::Error;
-use super::task::Round;
+use super::task::SyncContext;
 
 /// Observes every partition of these topics, or fails.
-pub(super) async fn observe(round: &Round, names: &[String]) -> Result<Vec<Observed>, Error> {
-    let Round { source, local, .. } = round;
+pub(super) async fn observe(context: &SyncContext, names: &[String]) -> Result<Vec<Observed>, Error> {
+    let SyncContext { source, local, .. } = context;
     // The local ends are read first, so that they can't exceed the ends of an intact source.
     let copied = local
         .ends(&local.metadata(names).await?, IsolationLevel::ReadUncommitted)
         .await;
-    let cluster = source.checked_metadata(&round.link, names).await?;
-    let image = round.port.image();
+    let cluster = source.checked_metadata(&context.link, names).await?;
+    let image = context.port.image();
     let (mut keys, mut epochs) = (Vec::new(), BTreeMap::new());
     for name in names {
         let differs = || Error::OtherTopic(name.clone());

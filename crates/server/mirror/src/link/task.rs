@@ -57,7 +57,7 @@ pub(super) struct Task {
 }
 
 /// Everything that one sync or observation needs.
-pub(super) struct Round {
+pub(super) struct SyncContext {
     pub port: MirrorPort,
     pub link: Arc<Link>,
     pub source: Peer,
@@ -140,31 +140,31 @@ impl Task {
 
     /// Copies everything but records. `promoted` names the topics for which this sync is the last one.
     async fn sync(&mut self, promoted: Option<&[String]>) -> Result<Vec<Omission>, Error> {
-        let round = self.round().await?;
-        let brokers = round.source.checked_metadata(&round.link, &[]).await?;
+        let context = self.context().await?;
+        let brokers = context.source.checked_metadata(&context.link, &[]).await?;
         let mut omitted = Vec::new();
         let now = self.now();
-        let mut followed = topics::follow(&round, &brokers, (&mut self.absences, now), &mut omitted).await;
+        let mut followed = topics::follow(&context, &brokers, (&mut self.absences, now), &mut omitted).await;
         if let (Err(Error::TopicsRefused { names, .. }), Some(promoted)) = (&followed, promoted)
             && !names.iter().any(|name| promoted.contains(name))
         {
             // The refused topics are not part of this promotion, and count as omissions.
             followed = Ok(());
         }
-        access::find_hidden_topics(&round.source, &round.link, &mut omitted).await?;
-        let image = round.port.image();
+        access::find_hidden_topics(&context.source, &context.link, &mut omitted).await?;
+        let image = context.port.image();
         let (names, pass) = match promoted {
             Some(names) => (names.to_vec(), Pass::Final),
             None => {
                 let topics = image
-                    .topics_of_mirror(&round.link.name)
+                    .topics_of_mirror(&context.link.name)
                     .filter(|topic| is_followed(topic));
                 (topics.map(|topic| topic.name.to_string()).collect(), Pass::Periodic)
             }
         };
-        let cluster = round.source.checked_metadata(&round.link, &names).await?;
-        let offsets = self.groups.copy(&round, &cluster, pass, &mut omitted).await;
-        let acls = acls::copy(&round, &brokers, &self.groups.copied(), &mut omitted).await;
+        let cluster = context.source.checked_metadata(&context.link, &names).await?;
+        let offsets = self.groups.copy(&context, &cluster, pass, &mut omitted).await;
+        let acls = acls::copy(&context, &brokers, &self.groups.copied(), &mut omitted).await;
         self.findings.lock().omitted.clone_from(&omitted);
         followed.and(acls).and(offsets).map(|()| omitted)
     }
@@ -249,21 +249,21 @@ impl Task {
     }
 
     async fn check(&mut self, promotion: &mut Promotion, names: &[String]) -> Result<Step, Error> {
-        let round = self.round().await?;
+        let context = self.context().await?;
         loop {
-            let observed = promote::observe(&round, names).await?;
+            let observed = promote::observe(&context, names).await?;
             let omitted = match promotion.observe(self.now(), &observed) {
                 Step::Sync => self.sync(Some(names)).await?,
                 next => return Ok(next),
             };
-            if let Some(reason) = promotion::refusal(&round.link, names, &omitted) {
-                let image = round.port.image();
+            if let Some(reason) = promotion::refusal(&context.link, names, &omitted) {
+                let image = context.port.image();
                 let mut topics = names.iter().filter_map(|name| image.mirrored_topic_by_name(name));
                 if !topics.all(|topic| topic.accepts_omissions) {
                     return Ok(Step::Refuse(reason));
                 }
                 tracing::info!(
-                    mirror = round.link.name,
+                    mirror = context.link.name,
                     reason,
                     "the operator has accepted the omissions"
                 );
@@ -272,12 +272,12 @@ impl Task {
         }
     }
 
-    async fn round(&mut self) -> Result<Round, Error> {
+    async fn context(&mut self) -> Result<SyncContext, Error> {
         let source = match &self.source {
             Some(source) => source.clone(),
             None => self.source.insert(Peer::source(&self.link).await?).clone(),
         };
-        Ok(Round {
+        Ok(SyncContext {
             port: self.links.port.clone(),
             link: Arc::clone(&self.link),
             source,

@@ -18,7 +18,7 @@ use klamm_wire::describe_configs_request::DescribeConfigsResource;
 
 use super::cluster::Peer;
 use super::error::{Error, accepted, code_of};
-use super::task::{Round, TOPICS_PER_REQUEST, step, update};
+use super::task::{SyncContext, TOPICS_PER_REQUEST, step, update};
 
 /// Kafka's numbers for the resource type and for the source of an override.
 const TOPIC: i8 = 2;
@@ -76,14 +76,14 @@ pub(super) async fn survey(source: &Peer, cluster: &Cluster, image: &Image, link
 
 /// Fails if the controller refuses a topic, so that a promotion leaves no topic behind. Other topics are still handled.
 pub(super) async fn follow(
-    round: &Round,
+    context: &SyncContext,
     cluster: &Cluster,
     (absences, now): (&mut Absences, Moment),
     omitted: &mut Vec<Omission>,
 ) -> Result<(), Error> {
-    follow_deletions(round, absences, now, omitted).await?;
-    let image = round.port.image();
-    let survey = survey(&round.source, cluster, &image, &round.link).await?;
+    follow_deletions(context, absences, now, omitted).await?;
+    let image = context.port.image();
+    let survey = survey(&context.source, cluster, &image, &context.link).await?;
     omitted.extend(survey.omitted);
     let mut changes = Vec::new();
     for (topic, settings) in survey.topics {
@@ -106,7 +106,7 @@ pub(super) async fn follow(
                 }),
             }
         }
-        let results = update(&round.port, &round.link, request).await?;
+        let results = update(&context.port, &context.link, request).await?;
         for ((name, _), result) in chunk.iter().zip(results) {
             if let Err(refusal) = accepted(result.error_code, result.error_message) {
                 omitted.push(Kind::Topic.missing(name, &refusal.message));
@@ -126,16 +126,16 @@ pub(super) async fn follow(
 
 /// Asks for the topics by name, because only such an answer tells a deleted topic from a hidden one.
 async fn follow_deletions(
-    round: &Round,
+    context: &SyncContext,
     absences: &mut Absences,
     now: Moment,
     omitted: &mut Vec<Omission>,
 ) -> Result<(), Error> {
-    let image = round.port.image();
-    let topics = image.topics_of_mirror(&round.link.name);
+    let image = context.port.image();
+    let topics = image.topics_of_mirror(&context.link.name);
     let topics = Vec::from_iter(topics.filter(|topic| topic.follows_source() && !topic.excluded));
     let names = Vec::from_iter(topics.iter().map(|topic| topic.name.to_string()));
-    let cluster = round.source.checked_metadata(&round.link, &names).await?;
+    let cluster = context.source.checked_metadata(&context.link, &names).await?;
     let mut seen = Vec::new();
     for topic in topics {
         let presence = match cluster.topics.get(&*topic.name).map(|theirs| (theirs.error, theirs.id)) {
@@ -169,7 +169,7 @@ async fn follow_deletions(
             request.steps.push(step((topic.id, topic.revision), change.clone()));
         }
         // The next sync repeats a step that is refused as outdated.
-        update(&round.port, &round.link, request).await?;
+        update(&context.port, &context.link, request).await?;
     }
     Ok(())
 }

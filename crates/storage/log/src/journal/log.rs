@@ -44,7 +44,7 @@ impl Log {
         self.flushed > self.active().base
     }
 
-    /// The round with these batches is on the disk. Ignored if the log was truncated meanwhile.
+    /// The group commit with these batches is on the disk. Ignored if the log was truncated meanwhile.
     pub fn journal_done(&mut self, done: Journalled) {
         if done.revision == self.shared.revision() {
             self.journalled = self.journalled.max(done.offset.min(self.log_end_offset()));

@@ -1,18 +1,18 @@
 //! The journal: makes small batches of many partitions durable with one write.
 //!
 //! Syncing a segment costs the device the same for a kilobyte as for a megabyte. So a worker collects what its
-//! partitions have written to their segments and not flushed, and writes it once more, as one *round*, to a file whose
+//! partitions have written to their segments and not flushed, and writes it once more, as one *group commit*, to a file whose
 //! space and place on the disk never change. What is in the journal counts as flushed. The segments are synced later,
 //! before the journal needs the space again.
 //!
 //! ```text
-//!   │ half 0: rounds, one after another │ half 1 │      when a half is full, the other one is used:
+//!   │ half 0: group commits, one after another │ half 1 │      when a half is full, the other one is used:
 //!                                     ▲                 by then the segments hold all that it held
-//!                                 next round
+//!                                 next group commit
 //! ```
 //! After a crash, [`JournalContent`] gives back what the segments have lost. After a clean stop the journal is void.
 //!
-//! [`Journal`] decides where a round goes and when the space is free. It writes nothing itself: a [`JournalWrite`] is
+//! [`Journal`] decides where a group commit goes and when the space is free. It writes nothing itself: a [`JournalWrite`] is
 //! given to a [`JournalRing`], or runs on any thread, one at a time.
 
 mod format;
@@ -32,7 +32,7 @@ use bytes::Bytes;
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Offset, TopicPartition};
 
-use self::format::{BLOCK, FileHeader, PART_HEADER, ROUND_HEADER, SECTOR, first_of, part_header, seal};
+use self::format::{BLOCK, FileHeader, GROUP_COMMIT_HEADER, PART_HEADER, SECTOR, first_of, part_header, seal};
 use crate::disk::buffer::{self, Buffer};
 use crate::disk::{Disk, DiskFile, OpenMode, remove_if_present};
 use crate::error::DiskError;
@@ -41,15 +41,15 @@ use crate::log::Log;
 pub use self::recovery::JournalContent;
 pub use self::ring::JournalRing;
 
-/// A round takes no further batches once it has so many bytes.
-pub const ROUND_BYTES_MAX: usize = 4 << 20;
-/// A large buffer is released after this many small rounds.
-const LARGE_BUFFER_ROUNDS: u64 = 256;
+/// A group commit takes no further batches once it has so many bytes.
+pub const GROUP_COMMIT_BYTES_MAX: usize = 4 << 20;
+/// A large buffer is released after this many small group commits.
+const LARGE_BUFFER_GROUP_COMMITS: u64 = 256;
 const ZEROS_BYTES: u64 = 1 << 20;
 
 /// The batches that one write makes durable.
 #[derive(Debug, Default)]
-pub struct Round {
+pub struct GroupCommit {
     parts: Vec<Part>,
     chunks: Vec<Bytes>,
     bytes: usize,
@@ -66,7 +66,7 @@ struct Part {
     next: Offset,
 }
 
-/// Up to where a log is durable once the round is written.
+/// Up to where a log is durable once the group commit is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Journalled {
     pub offset: Offset,
@@ -75,7 +75,7 @@ pub struct Journalled {
     pub(crate) revision: u64,
 }
 
-impl Round {
+impl GroupCommit {
     /// Adds the batches of a log that are not durable yet. `None` if only a sync of the segments can make them durable.
     pub fn add(&mut self, partition: TopicPartition, log: &Log) -> Option<Journalled> {
         let first = self.chunks.len();
@@ -94,7 +94,7 @@ impl Round {
     }
 
     fn encoded_size(&self) -> usize {
-        ROUND_HEADER + self.parts.len() * PART_HEADER + self.bytes
+        GROUP_COMMIT_HEADER + self.parts.len() * PART_HEADER + self.bytes
     }
 
     fn clear(&mut self) {
@@ -110,7 +110,7 @@ pub struct Journal {
     file: Arc<dyn DiskFile>,
     half_bytes: u64,
     half: usize,
-    /// Where the next round begins in its half.
+    /// Where the next group commit begins in its half.
     position: u64,
     number: u64,
     salt: u32,
@@ -119,7 +119,7 @@ pub struct Journal {
     /// `take_owing` has returned what the other half holds.
     is_owing_told: bool,
     spare: Buffer,
-    /// The number of the round from which a large buffer is no longer kept.
+    /// The number of the group commit from which a large buffer is no longer kept.
     large_buffer_until: u64,
 }
 
@@ -193,10 +193,10 @@ impl Journal {
         }
     }
 
-    /// Gives the round a place, and takes its content. `None` if there is no room, because segments are still to be
-    /// synced; the round stays as it is. The write before MUST have succeeded, and its buffer be back.
-    pub fn place(&mut self, round: &mut Round) -> Option<JournalWrite> {
-        let size = round.encoded_size();
+    /// Gives the group commit a place, and takes its content. `None` if there is no room, because segments are still to be
+    /// synced; the group commit stays as it is. The write before MUST have succeeded, and its buffer be back.
+    pub fn place(&mut self, group_commit: &mut GroupCommit) -> Option<JournalWrite> {
+        let size = group_commit.encoded_size();
         let padded = size.next_multiple_of(BLOCK);
         if self.position + padded as u64 > self.half_bytes {
             let other = 1 - self.half;
@@ -209,12 +209,12 @@ impl Journal {
             self.is_owing_told = false;
         }
         if padded > buffer::SMALL_BYTES_MAX {
-            self.large_buffer_until = self.number + LARGE_BUFFER_ROUNDS;
+            self.large_buffer_until = self.number + LARGE_BUFFER_GROUP_COMMITS;
         }
         let mut buffer = std::mem::take(&mut self.spare);
         let bytes = buffer.take(padded);
-        encode(round, (self.number, self.salt), &mut bytes[..size]);
-        for part in &round.parts {
+        encode(group_commit, (self.number, self.salt), &mut bytes[..size]);
+        for part in &group_commit.parts {
             let held = self.held[self.half].entry(part.partition).or_insert(part.next);
             *held = part.next.max(*held);
         }
@@ -225,7 +225,7 @@ impl Journal {
             begins_half: self.position == 0,
             position: BLOCK as u64 + self.half as u64 * self.half_bytes + self.position,
         };
-        round.clear();
+        group_commit.clear();
         self.position += padded as u64;
         self.number += 1;
         Some(write)
@@ -281,21 +281,21 @@ impl Journal {
     }
 }
 
-fn encode(round: &Round, stamp: (u64, u32), bytes: &mut [u8]) {
-    let mut at = ROUND_HEADER;
+fn encode(group_commit: &GroupCommit, stamp: (u64, u32), bytes: &mut [u8]) {
+    let mut at = GROUP_COMMIT_HEADER;
     let mut put = |piece: &[u8]| {
         bytes[at..at + piece.len()].copy_from_slice(piece);
         at += piece.len();
     };
-    let mut chunks = round.chunks.iter();
-    for part in &round.parts {
+    let mut chunks = group_commit.chunks.iter();
+    for part in &group_commit.parts {
         put(&part_header(part.partition, part.bytes, part.before));
         chunks.by_ref().take(part.chunks).for_each(|chunk| put(chunk));
     }
-    seal(bytes, stamp, round.parts.len());
+    seal(bytes, stamp, group_commit.parts.len());
 }
 
-/// One round on its way to the disk.
+/// One group commit on its way to the disk.
 #[derive(Debug)]
 pub struct JournalWrite {
     file: Arc<dyn DiskFile>,
@@ -305,7 +305,7 @@ pub struct JournalWrite {
     position: u64,
 }
 
-/// Memory for the next round.
+/// Memory for the next group commit.
 #[derive(Debug)]
 pub struct Spare(Buffer);
 
@@ -318,16 +318,16 @@ pub enum Finished {
 }
 
 impl JournalWrite {
-    /// Writes the round. It is durable when this returns.
+    /// Writes the group commit. It is durable when this returns.
     ///
     /// # Errors
-    /// Nothing of the round counts, and the journal takes no further one: after an incomplete round, recovery would not
+    /// Nothing of the group commit counts, and the journal takes no further one: after an incomplete group commit, recovery would not
     /// find those behind it.
     pub fn run(self) -> std::io::Result<Spare> {
         let bytes = self.bytes();
         if self.begins_half {
             // The first write changes only one sector, so it cannot tear. If the power fails during the second write,
-            // recovery sees from the new round number that the older rounds behind it are void.
+            // recovery sees from the new group commit number that the older group commits behind it are void.
             let mut first = Buffer::default();
             let block = first.take(BLOCK);
             self.file.read_at(block, self.position)?;

@@ -9,13 +9,13 @@ use klamm_record::{Batch, Batches, CheckRules};
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 
-use super::format::{BLOCK, FileHeader, PartAt, ROUND_HEADER, RoundHeader, first_of, parts};
-use super::{Journal, ROUND_BYTES_MAX};
+use super::format::{BLOCK, FileHeader, GROUP_COMMIT_HEADER, GroupCommitHeader, PartAt, first_of, parts};
+use super::{GROUP_COMMIT_BYTES_MAX, Journal};
 use crate::disk::{Disk, DiskFile, OpenMode, is_shortage};
 use crate::error::{AppendError, DiskError, FlushError};
 use crate::log::Log;
 
-/// The valid rounds of a journal that was not closed cleanly.
+/// The valid group commits of a journal that was not closed cleanly.
 #[derive(Debug)]
 pub struct JournalContent {
     file: Arc<dyn DiskFile>,
@@ -26,19 +26,19 @@ pub struct JournalContent {
     is_damaged: bool,
 }
 
-/// The newest round.
+/// The newest group commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Last {
     number: u64,
     half: usize,
-    /// Where the next round begins.
+    /// Where the next group commit begins.
     position: u64,
 }
 
-/// Batches of one partition in one round.
+/// Batches of one partition in one group commit.
 #[derive(Clone, Copy, Debug)]
 struct Piece {
-    round: u64,
+    group_commit: u64,
     position: u64,
     size: usize,
     base: Offset,
@@ -85,7 +85,7 @@ impl JournalContent {
         read().map_err(DiskError::at("reading", path))
     }
 
-    /// An acknowledged round is unreadable: any partition may have lost records.
+    /// An acknowledged group commit is unreadable: any partition may have lost records.
     pub fn is_damaged(&self) -> bool {
         self.is_damaged
     }
@@ -105,12 +105,12 @@ impl JournalContent {
             let mut walk = Walk::new(Arc::clone(&self.file), begin, &self.header);
             let mut number = first_of(self.header.void_below);
             loop {
-                while let Some(round) = walk.next_from(number) {
-                    self.note(half, begin + walk.position, &round, &walk.buffer)?;
-                    walk.position += round.size.next_multiple_of(BLOCK) as u64;
-                    number = round.number + 1;
+                while let Some(group_commit) = walk.next_from(number) {
+                    self.note(half, begin + walk.position, &group_commit, &walk.buffer)?;
+                    walk.position += group_commit.size.next_multiple_of(BLOCK) as u64;
+                    number = group_commit.number + 1;
                     self.last = self.last.max(Some(Last {
-                        number: round.number,
+                        number: group_commit.number,
                         half,
                         position: walk.position,
                     }));
@@ -131,8 +131,14 @@ impl JournalContent {
         Ok(())
     }
 
-    fn note(&mut self, half: usize, position: u64, round: &RoundHeader, bytes: &[u8]) -> std::io::Result<()> {
-        for part in parts(*round, bytes) {
+    fn note(
+        &mut self,
+        half: usize,
+        position: u64,
+        group_commit: &GroupCommitHeader,
+        bytes: &[u8],
+    ) -> std::io::Result<()> {
+        for part in parts(*group_commit, bytes) {
             let PartAt {
                 partition, begin, size, ..
             } = part;
@@ -143,7 +149,7 @@ impl JournalContent {
             };
             let next = last.next_offset();
             self.pieces.entry(partition).or_default().push(Piece {
-                round: round.number,
+                group_commit: group_commit.number,
                 position: position + begin as u64,
                 size,
                 base: first.base_offset(),
@@ -241,7 +247,7 @@ impl JournalContent {
     }
 }
 
-/// Whether the file was still being created: it has neither a header nor a first round.
+/// Whether the file was still being created: it has neither a header nor a first group commit.
 fn is_blank(disk: &dyn Disk, path: &Path) -> std::io::Result<bool> {
     let mut first = vec![0; 2 * BLOCK];
     let count = disk.open(path, OpenMode::Read)?.read_at(&mut first, 0)?;
@@ -250,7 +256,7 @@ fn is_blank(disk: &dyn Disk, path: &Path) -> std::io::Result<bool> {
 
 /// Orders the pieces as they were written, and lets later ones replace earlier ones.
 fn settle(pieces: &mut Vec<Piece>) {
-    pieces.sort_by_key(|piece| piece.round);
+    pieces.sort_by_key(|piece| piece.group_commit);
     let mut settled: Vec<Piece> = Vec::with_capacity(pieces.len());
     for piece in pieces.drain(..) {
         while settled.last().is_some_and(|before| before.base >= piece.base) {
@@ -264,7 +270,7 @@ fn settle(pieces: &mut Vec<Piece>) {
     *pieces = settled;
 }
 
-/// Walks over the rounds of one half.
+/// Walks over the group commits of one half.
 struct Walk {
     file: Arc<dyn DiskFile>,
     begin: u64,
@@ -292,15 +298,15 @@ impl Walk {
         }
     }
 
-    /// The round at the current position, if it is whole and its number is at least `number`. Its bytes are in `buffer`.
-    fn next_from(&mut self, number: u64) -> Option<RoundHeader> {
+    /// The group commit at the current position, if it is whole and its number is at least `number`. Its bytes are in `buffer`.
+    fn next_from(&mut self, number: u64) -> Option<GroupCommitHeader> {
         let left = self.half_bytes - self.position;
         if left == 0 {
             return None;
         }
         self.fill(BLOCK);
-        let header = RoundHeader::decode(&self.buffer)?;
-        if header.number < number || header.size as u64 > left || header.size > ROUND_BYTES_MAX * 2 {
+        let header = GroupCommitHeader::decode(&self.buffer)?;
+        if header.number < number || header.size as u64 > left || header.size > GROUP_COMMIT_BYTES_MAX * 2 {
             return None;
         }
         self.fill(header.size);
@@ -315,18 +321,18 @@ impl Walk {
         self.shortage = self.shortage.take().or(read.err().filter(is_shortage));
     }
 
-    /// Goes to the next newer round behind the place where the walk has ended; false if there is none. If there is one,
-    /// the round here was not torn by the crash, but damaged afterwards: rounds are written one after another.
+    /// Goes to the next newer group commit behind the place where the walk has ended; false if there is none. If there is one,
+    /// the group commit here was not torn by the crash, but damaged afterwards: group commits are written one after another.
     fn skip_damage(&mut self, number: u64) -> bool {
-        // Behind a torn first round stand those of the last time that the half was used.
-        self.fill(ROUND_HEADER);
-        let torn = RoundHeader::decode(&self.buffer).filter(|_| self.position == 0);
+        // Behind a torn first group commit stand those of the last time that the half was used.
+        self.fill(GROUP_COMMIT_HEADER);
+        let torn = GroupCommitHeader::decode(&self.buffer).filter(|_| self.position == 0);
         let number = torn.map_or(number, |torn| torn.number.max(number));
-        let end = self.half_bytes.min(self.position + 2 * ROUND_BYTES_MAX as u64);
+        let end = self.half_bytes.min(self.position + 2 * GROUP_COMMIT_BYTES_MAX as u64);
         while self.position + (BLOCK as u64) < end {
             self.position += BLOCK as u64;
-            self.fill(ROUND_HEADER);
-            let is_newer = RoundHeader::decode(&self.buffer).is_some_and(|header| header.number > number);
+            self.fill(GROUP_COMMIT_HEADER);
+            let is_newer = GroupCommitHeader::decode(&self.buffer).is_some_and(|header| header.number > number);
             if is_newer && self.next_from(number).is_some() {
                 return true;
             }

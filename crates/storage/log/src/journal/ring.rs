@@ -1,6 +1,6 @@
-//! Writes rounds through io_uring: the system says when a round is durable, and no thread waits for it.
+//! Writes group commits through io_uring: the system says when a group commit is durable, and no thread waits for it.
 //!
-//! The system reads the round's memory until then, so the ring owns it, and waits for the write when it is dropped. If the
+//! The system reads the group commit's memory until then, so the ring owns it, and waits for the write when it is dropped. If the
 //! process is killed, a write may end after it. Each journal is locked while it is open, and a write keeps the lock.
 
 use std::io;
@@ -11,7 +11,7 @@ use rustix::io::ReadWriteFlags;
 
 use super::{Finished, JournalWrite, Spare};
 
-/// Writes one round at a time.
+/// Writes one group commit at a time.
 pub struct JournalRing {
     ring: IoUring,
     writing: Option<JournalWrite>,
@@ -46,7 +46,7 @@ impl JournalRing {
         let Some(file) = write.file.direct() else {
             return Err(write);
         };
-        // The first round of a half takes two writes.
+        // The first group commit of a half takes two writes.
         if self.is_broken || self.writing.is_some() || write.begins_half {
             return Err(write);
         }
@@ -86,7 +86,7 @@ impl JournalRing {
 fn entry(file: BorrowedFd<'_>, write: &JournalWrite) -> io_uring::squeue::Entry {
     let bytes = write.bytes();
     let flags = ReadWriteFlags::DSYNC.bits().cast_signed();
-    // A round's size fits: it is little more than `ROUND_BYTES_MAX`.
+    // A group commit's size fits: it is little more than `GROUP_COMMIT_BYTES_MAX`.
     opcode::Write::new(types::Fd(file.as_raw_fd()), bytes.as_ptr(), bytes.len() as u32)
         .offset(write.position)
         .rw_flags(flags)
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_is_written_without_a_thread() {
+    fn a_group_commit_is_written_without_a_thread() {
         let Ok(mut ring) = JournalRing::new() else {
             return klamm_tests::skip("io_uring is not permitted here");
         };
@@ -144,9 +144,10 @@ mod tests {
         let file = RealDisk.open(&path, OpenMode::New).unwrap();
         file.allocate(4 * BLOCK as u64).unwrap();
         let direct = RealDisk.open_direct(&path).unwrap();
-        for round in 0..3_u8 {
-            let position = u64::from(round) * BLOCK as u64;
-            ring.start(write(Arc::clone(&direct), round + 1, position)).unwrap();
+        for group_commit in 0..3_u8 {
+            let position = u64::from(group_commit) * BLOCK as u64;
+            ring.start(write(Arc::clone(&direct), group_commit + 1, position))
+                .unwrap();
             let finished = loop {
                 if let Some(finished) = ring.finished() {
                     break finished;

@@ -49,11 +49,11 @@ fn open(disk: &SimDisk, number: usize, point: Offset) -> Log {
 
 /// Writes everything that is not durable yet. Returns whether the journal had room.
 fn journal_all(journal: &mut Journal, logs: &mut [Log]) -> bool {
-    let mut round = Round::default();
+    let mut group_commit = GroupCommit::default();
     let mut done = Vec::new();
     for (number, log) in logs.iter_mut().enumerate() {
         let small = log.bytes_for_journal().filter(|&bytes| bytes <= 10_000);
-        match small.and_then(|_| round.add(partition(number), log)) {
+        match small.and_then(|_| group_commit.add(partition(number), log)) {
             Some(noted) => done.push((number, noted)),
             None => {
                 log.flush().unwrap();
@@ -61,7 +61,7 @@ fn journal_all(journal: &mut Journal, logs: &mut [Log]) -> bool {
             }
         }
     }
-    let Some(write) = journal.place(&mut round) else {
+    let Some(write) = journal.place(&mut group_commit) else {
         return false;
     };
     match write.run() {
@@ -160,16 +160,16 @@ fn space_is_used_again_only_when_the_segments_are_synced() {
     let mut logs = vec![open(&disk, 0, Offset(0))];
     append(&mut logs[0], 1, 10);
     logs[0].flush().unwrap();
-    let mut rounds = 0;
+    let mut group_commits = 0;
     logs[0].set_config(LogConfig::default());
     loop {
         append(&mut logs[0], 1, 500);
         if !journal_all(&mut journal, &mut logs) {
             break;
         }
-        rounds += 1;
+        group_commits += 1;
     }
-    assert_eq!(rounds, JOURNAL_BYTES / BLOCK as u64);
+    assert_eq!(group_commits, JOURNAL_BYTES / BLOCK as u64);
     assert_eq!(journal.owing().collect::<Vec<_>>(), [partition(0)]);
     logs[0].flush().unwrap();
     journal.segments_synced(partition(0), &logs[0]);
@@ -179,7 +179,7 @@ fn space_is_used_again_only_when_the_segments_are_synced() {
 }
 
 #[test]
-fn a_damaged_round_is_noticed_and_a_torn_one_is_not_damage() {
+fn a_damaged_group_commit_is_noticed_and_a_torn_one_is_not_damage() {
     for (damaged, expected) in [(1, true), (3, false)] {
         let disk = SimDisk::new();
         let mut journal = create(&disk);
@@ -201,7 +201,7 @@ fn a_damaged_round_is_noticed_and_a_torn_one_is_not_damage() {
 }
 
 #[test]
-fn a_round_torn_where_a_half_is_used_again_is_not_damage() {
+fn a_group_commit_torn_where_a_half_is_used_again_is_not_damage() {
     for seed in 0..400 {
         let (disk, mut rng) = (SimDisk::new(), StdRng::seed_from_u64(seed));
         let mut journal = create(&disk);
@@ -215,7 +215,7 @@ fn a_round_torn_where_a_half_is_used_again_is_not_damage() {
         }
         logs[0].flush().unwrap();
         journal.segments_synced(partition(0), &logs[0]);
-        // A round of one block or of several, torn in its first or in its second write.
+        // A group commit of one block or of several, torn in its first or in its second write.
         append(&mut logs[0], 1, if seed % 4 < 2 { 3000 } else { 700 });
         disk.inject(Fault {
             skip: seed % 2,

@@ -35,7 +35,7 @@ pub struct Coordinating {
     /// Distinguishes this run from others in the same epoch.
     run: u64,
     stage: Stage,
-    /// Calls that have arrived but are not yet in a round.
+    /// Calls that have arrived but are not yet in a bundle.
     asks: VecDeque<CallAsked>,
     /// Who made each open call.
     open: BTreeMap<CallId, GroupCaller>,
@@ -79,11 +79,11 @@ fn settings() -> Settings {
     }
 }
 
-/// Small rounds, and few of them, so that both limits are reached. Group timeouts are a hundredth of a broker's, so
+/// Small bundles, and few of them, so that both limits are reached. Group timeouts are a hundredth of a broker's, so
 /// that much happens within one seed.
 fn limits() -> Limits {
     Limits {
-        round_bytes_max: 400,
+        bundle_bytes_max: 400,
         waiting_max: 4,
         commit_timeout: Duration::from_millis(100),
         late_max: Duration::from_millis(20),
@@ -120,7 +120,7 @@ impl World {
         if let Some(core) = here.own.shard.as_mut().and_then(|own| own.core()) {
             let changes = core.surroundings_changed(at, Arc::new(settings()), topics, age);
             self.told_of(here, "new topics", changes);
-            self.end_round(here);
+            self.end_bundle(here);
         }
     }
 
@@ -195,7 +195,7 @@ impl World {
         self.set_alarms(here);
     }
 
-    /// A call from a member: it waits for the next round, with others that arrive at about the same time.
+    /// A call from a member: it waits for the next bundle, with others that arrive at about the same time.
     pub(super) fn called(&mut self, here: &mut Here<'_>, asked: CallAsked) {
         let refusal = match here.own.shard.as_ref().map(|own| &own.stage) {
             None => Some(ErrorCode::NotCoordinator),
@@ -213,7 +213,7 @@ impl World {
         }
     }
 
-    /// Starts a round with as many of the waiting calls as fit.
+    /// Starts a bundle with as many of the waiting calls as fit.
     pub(super) fn shard_serves(&mut self, here: &mut Here<'_>, run: u64) {
         let at = self.shard_time(here);
         let Some(own) = here.own.shard.as_mut().filter(|own| own.run == run) else {
@@ -226,7 +226,7 @@ impl World {
             return;
         }
         let mut decided = Vec::new();
-        while !core.round_is_full()
+        while !core.bundle_is_full()
             && let Some(CallAsked { caller, call }) = own.asks.pop_front()
         {
             // A deleted topic has no offsets. Real clients would not find the topic, and would not ask.
@@ -250,7 +250,7 @@ impl World {
         for (event, changes) in decided {
             self.told_of(here, &event, changes);
         }
-        self.end_round(here);
+        self.end_bundle(here);
         if is_left {
             self.tell_replica(here.replica_id(), self.now, AtReplica::ShardServes { run });
         }
@@ -267,7 +267,7 @@ impl World {
         if let Some(core) = own.core() {
             let ticked = core.tick(at).map(|ticked| ticked.changes);
             self.told_of(here, "a tick", ticked);
-            self.end_round(here);
+            self.end_bundle(here);
         }
     }
 
@@ -308,28 +308,28 @@ impl World {
         }
     }
 
-    fn end_round(&mut self, here: &mut Here<'_>) {
+    fn end_bundle(&mut self, here: &mut Here<'_>) {
         let now = here.host.moment(self.now);
         let Some(core) = here.own.shard.as_mut().and_then(|own| own.core()) else {
             return;
         };
-        let (told, appends) = core.end_round(now);
+        let (told, appends) = core.end_bundle(now);
         let valid = core.shard().validate().map_err(core_orderings);
         self.hold(valid);
         self.answer_calls(here, told.answers);
         for append in appends {
-            self.append_round(here, append);
+            self.append_bundle(here, append);
         }
         self.set_alarms(here);
     }
 
-    fn append_round(&mut self, here: &mut Here<'_>, append: Append) {
+    fn append_bundle(&mut self, here: &mut Here<'_>, append: Append) {
         let wall = self.wall(here.broker);
         let batch = match batch_of(append.kind, &append.records, wall) {
             Ok(batch) => batch,
             Err(problem) => return self.hold(Err(core_orderings(problem.to_string()))),
         };
-        let request = here.own.new_request(Asked::Round);
+        let request = here.own.new_request(Asked::Bundle);
         let Some(own) = here.own.shard.as_mut() else {
             return;
         };
@@ -369,8 +369,8 @@ impl World {
         }
     }
 
-    /// A round was committed or refused.
-    pub(super) fn round_done(&mut self, here: &mut Here<'_>, request: RequestId, result: Result<(), ErrorCode>) {
+    /// A bundle was committed or refused.
+    pub(super) fn bundle_done(&mut self, here: &mut Here<'_>, request: RequestId, result: Result<(), ErrorCode>) {
         let Some(own) = here.own.shard.as_mut() else {
             return;
         };

@@ -18,11 +18,11 @@ use crate::world::{AtProcess, World};
 /// Small enough that a short run reaches each limit.
 pub const LIMITS: Limits = Limits {
     partition_bytes_max: 2_000,
-    round_bytes_max: 1_000,
+    group_commit_bytes_max: 1_000,
     unsynced_bytes_max: 4_000,
     sync_interval: Duration::from_millis(200),
 };
-/// Four rounds fit into each half, so the journal is often full.
+/// Four group commits fit into each half, so the journal is often full.
 const JOURNAL_BYTES: u64 = 32 << 10;
 const SALT: u32 = 1;
 
@@ -143,7 +143,7 @@ impl World {
                     let delay = match job {
                         // Slow background syncs let the journal fill up.
                         DiskJob::Sync(..) => self.disk_delay(broker, 100 * MS, 400 * MS),
-                        DiskJob::Flush(..) | DiskJob::Round(_) => self.disk_delay(broker, 900, 30 * MS),
+                        DiskJob::Flush(..) | DiskJob::GroupCommit(_) => self.disk_delay(broker, 900, 30 * MS),
                     };
                     self.tell_process(broker, self.now + delay, AtProcess::DiskJob(drive, Box::new(job)));
                 }

@@ -51,7 +51,7 @@ pub enum Asked {
         attempt: u64,
     },
     /// From the coordinator next to the replica.
-    Round,
+    Bundle,
     /// A batch of a transaction.
     InTransaction {
         producer: usize,
@@ -113,7 +113,7 @@ pub struct Host {
     pub turns: Turns,
     pub fetches: WaitingFetches<Fetcher>,
     pub holds: CompactionHolds,
-    pub round_at: Option<Time>,
+    pub iteration_at: Option<Time>,
 }
 
 /// How often the worker is checked.

@@ -109,7 +109,7 @@ impl World {
             turns: Turns::new(BACKLOG_LIMITS),
             fetches: Default::default(),
             holds: Default::default(),
-            round_at: None,
+            iteration_at: None,
         };
         let mut process = Process {
             host,

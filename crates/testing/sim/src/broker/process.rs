@@ -51,7 +51,7 @@ impl World {
             AtProcess::Move(partition, number, job) => self.finish_move_job(of(partition), &mut process, number, *job),
             AtProcess::DiscardCopy(drive, future) => self.remove_copy(index, &mut process, drive, *future),
             AtProcess::Download(download) => self.finish_download(index, &mut process, *download),
-            AtProcess::Round => self.round(index, &mut process),
+            AtProcess::Iteration => self.iteration(index, &mut process),
             AtProcess::LogJob(partition, opened_at, job) => {
                 self.run_log_job(of(partition), &mut process, opened_at, *job)
             }

@@ -158,7 +158,7 @@ impl World {
             Some(Asked::Mirror { attempt }) => {
                 self.tell_copier(here.replica_id(), 0, AtCopier::Written(attempt, result))
             }
-            Some(Asked::Round) => self.round_done(here, request, result.map(|_| ())),
+            Some(Asked::Bundle) => self.bundle_done(here, request, result.map(|_| ())),
             Some(Asked::InTransaction { producer, attempt }) => {
                 self.transactional_answered((producer, attempt), result)
             }

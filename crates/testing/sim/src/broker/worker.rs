@@ -119,10 +119,10 @@ impl World {
         }
     }
 
-    /// Schedules a round if turns or fetches need one. Other commands may overtake it.
+    /// Schedules an iteration if turns or fetches need one. Other commands may overtake it.
     pub fn wake_worker(&mut self, broker: usize, host: &mut Host) {
         let due = if !host.turns.is_empty() || host.fetches.has_ready() {
-            if host.round_at.is_some_and(|at| at <= self.now + 3 * MS) {
+            if host.iteration_at.is_some_and(|at| at <= self.now + 3 * MS) {
                 return;
             }
             self.now + self.storage_rng.delay(100, 3 * MS)
@@ -131,14 +131,14 @@ impl World {
         } else {
             return;
         };
-        if host.round_at.is_none_or(|at| due < at) {
-            host.round_at = Some(due);
-            self.tell_process(broker, due, AtProcess::Round);
+        if host.iteration_at.is_none_or(|at| due < at) {
+            host.iteration_at = Some(due);
+            self.tell_process(broker, due, AtProcess::Iteration);
         }
     }
 
-    pub(super) fn round(&mut self, broker: usize, process: &mut Process) {
-        if process.host.round_at.take_if(|at| *at <= self.now).is_none() {
+    pub(super) fn iteration(&mut self, broker: usize, process: &mut Process) {
+        if process.host.iteration_at.take_if(|at| *at <= self.now).is_none() {
             return;
         }
         if let Some(turn) = process.host.turns.begin_turn() {

@@ -189,7 +189,7 @@ pub enum AtProcess {
     Grant,
     /// The worker has handled a group of commands.
     StartFlushes(usize),
-    /// The disk completes a sync, or a round of the journal.
+    /// The disk completes a sync, or a group commit.
     DiskJob(usize, Box<DiskJob>),
     /// The process notices that this disk has failed.
     DriveFailed(usize),
@@ -213,7 +213,7 @@ pub enum AtProcess {
     },
     Checkpoint,
     /// The worker gives a backlog its turn, and continues its fetches.
-    Round,
+    Iteration,
     /// A background thread cuts or recovers the log of the replica that was opened at this moment.
     LogJob(usize, Moment, Box<LogJob>),
     /// A background thread reads from the replica that was opened at this moment.
@@ -236,7 +236,7 @@ impl AtProcess {
         !matches!(
             self,
             AtProcess::Look
-                | AtProcess::Round
+                | AtProcess::Iteration
                 | AtProcess::ColdFetch(..)
                 | AtProcess::StartFlushes(_)
                 | AtProcess::RemoveSegments(_)
@@ -285,7 +285,7 @@ impl AtProcess {
             | AtProcess::Move(..)
             | AtProcess::DiscardCopy(..)
             | AtProcess::Close { .. }
-            | AtProcess::Round
+            | AtProcess::Iteration
             | AtProcess::LogJob(..)
             | AtProcess::ColdFetch(..)
             | AtProcess::Checkpoint => Whose::Worker,

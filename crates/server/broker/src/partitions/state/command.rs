@@ -101,7 +101,7 @@ pub(crate) enum Command {
     Flushed(Box<DiskResult>),
     /// The worker's journal is ready.
     Journal(Box<Journal>),
-    /// The worker's ring may have written a round of the journal.
+    /// The worker's ring may have written a group commit of the journal.
     RingReady,
     Push(Box<PendingPush>),
     StreamHasRoom(Arc<QueuedBytes>),

@@ -160,7 +160,7 @@ impl Context {
         }
     }
 
-    /// Has the partition's share-partitions look at the replica at the end of the round.
+    /// Has the partition's share-partitions look at the replica at the end of the iteration.
     pub fn notify_share_groups(&mut self, hosted: &Hosted) {
         if hosted.has_share_groups {
             self.share_news.insert(hosted.id);

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::disk_threads::{DiskThreads, DiskThreadsConfig};
 use crate::pace::background::BackgroundPace;
-use crate::pace::rounds::Rounds;
+use crate::pace::bursts::Bursts;
 use crate::partitions::state::command::Command;
 use crate::partitions::state::config::PartitionsConfig;
 use crate::partitions::state::inbox::Inbox;
@@ -30,11 +30,11 @@ pub(crate) struct Flushing {
 /// The threads of one data directory.
 pub(crate) struct Threads {
     pub flushes: DiskThreads,
-    /// Rounds of the journals, where io_uring can't write them. One thread for each: a journal writes one round at a time.
+    /// Writes group commits where io_uring can't. Each journal has one thread, because it has one write at a time.
     pub journal: DiskThreads,
     /// Syncs segments whose batches are in a journal.
     pub syncs: DiskThreads,
-    pub catch_up_flushes: Mutex<Rounds<Flushing>>,
+    pub catch_up_flushes: Mutex<Bursts<Flushing>>,
     /// The cold reads of consumers, which must not delay replication.
     pub reads: DiskThreads,
     /// Other cold reads, recovery and cuts.
@@ -59,7 +59,7 @@ impl Threads {
             flushes: pool("klamm-flush", config.flush_threads, usize::MAX)?,
             journal: pool("klamm-journal", workers, usize::MAX)?,
             syncs: pool("klamm-sync", config.capacity.sync_threads, usize::MAX)?,
-            catch_up_flushes: Mutex::new(Rounds::new(config.flush_threads, config.catch_up_disk_percent)),
+            catch_up_flushes: Mutex::new(Bursts::new(config.flush_threads, config.catch_up_disk_percent)),
             reads: pool("klamm-read", config.background_threads, BACKGROUND_OPEN_MAX)?,
             background: pool("klamm-background", config.background_threads, BACKGROUND_OPEN_MAX)?,
             creations: pool("klamm-creation", config.flush_threads, usize::MAX)?,

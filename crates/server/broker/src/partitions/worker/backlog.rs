@@ -4,7 +4,7 @@ use klamm_partition::worker::Turn;
 use klamm_replication::Event;
 use klamm_types::TopicPartition;
 
-use super::{ROUND_MAX, ROUND_TIME_MAX, Worker};
+use super::{ITERATION_MAX, ITERATION_TIME_MAX, Worker};
 use crate::partitions::state::hosted::{Incoming, Slot};
 
 impl Worker {
@@ -20,8 +20,8 @@ impl Worker {
 
     /// Appends queued batches for a moment.
     pub(super) fn take_turns(&mut self) {
-        let end = self.ctx.now.moment + ROUND_TIME_MAX;
-        for _ in 0..ROUND_MAX {
+        let end = self.ctx.now.moment + ITERATION_TIME_MAX;
+        for _ in 0..ITERATION_MAX {
             let Some(turn) = self.ctx.turns.begin_turn() else {
                 return;
             };

@@ -29,7 +29,7 @@ impl Worker {
 
     pub(super) fn ring_ready(&mut self) {
         if let Some(spare) = ring::finished(&mut self.ctx) {
-            self.flushed(DiskResult::Round(Ok(spare)));
+            self.flushed(DiskResult::GroupCommit(Ok(spare)));
         }
     }
 
@@ -37,17 +37,17 @@ impl Worker {
         let synced = match &result {
             DiskResult::Flush(order, Ok(_)) => Some(order.partition),
             DiskResult::Sync(partition, Ok(_)) => Some(*partition),
-            DiskResult::Round(Ok(_)) => {
+            DiskResult::GroupCommit(Ok(_)) => {
                 let metrics = &self.ctx.shared.metrics;
                 metrics.journal_rounds.add(1);
-                metrics.journal_flushes.add(self.ctx.flusher.round_size() as u64);
+                metrics.journal_flushes.add(self.ctx.flusher.group_commit_size() as u64);
                 None
             }
             DiskResult::Flush(_, Err(_)) | DiskResult::Sync(_, Err(_)) => {
                 self.ctx.directory.health.suspect();
                 None
             }
-            DiskResult::Round(Err(error)) => {
+            DiskResult::GroupCommit(Err(error)) => {
                 self.ctx.directory.health.fail_for("writing the journal", error);
                 None
             }

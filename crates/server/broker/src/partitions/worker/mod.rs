@@ -1,8 +1,8 @@
 //! A worker: a task of one data directory, and the partitions it owns. Nothing else touches them.
 //!
 //! The loop takes all queued commands, hands each to its partition, and performs the effects at once. It starts the
-//! flushes of a round together, so that one flush covers everything that the round wrote. Then the other tasks of the
-//! thread have their turn: they send what the round has produced, and read what has arrived. The worker sleeps until a
+//! flushes of an iteration together, so that one flush covers everything that the iteration wrote. Then the other tasks of the
+//! thread have their turn: they send what the iteration has produced, and read what has arrived. The worker sleeps until a
 //! command arrives or the deadline of a core or a fetch passes; an idle partition costs nothing.
 
 mod backlog;
@@ -43,10 +43,10 @@ use crate::partitions::upkeep::compaction;
 use crate::partitions::write::deletions;
 use crate::space::Level;
 
-/// Commands per round: after this many, flushes are started even if more commands are queued.
-const ROUND_MAX: usize = 64;
+/// Commands per iteration: after this many, flushes are started even if more commands are queued.
+const ITERATION_MAX: usize = 64;
 /// The same after this time, if the disk holds up the commands.
-const ROUND_TIME_MAX: Duration = Duration::from_millis(10);
+const ITERATION_TIME_MAX: Duration = Duration::from_millis(10);
 
 pub(crate) struct Worker {
     slots: Slots,
@@ -133,11 +133,11 @@ impl Worker {
         self.ctx.directory.health.has_failed()
     }
 
-    /// Handles the commands, and then fetches for at most one more round.
+    /// Handles the commands, and then fetches for at most one more iteration.
     async fn work_off(&mut self, commands: &mut VecDeque<Command>) {
         while self.has_work(commands) && !self.has_failed() {
             let is_last = commands.is_empty();
-            self.round(commands);
+            self.iteration(commands);
             self.start_flushes();
             self.shares.follow_replicas(&mut self.slots, &mut self.ctx);
             if is_last {
@@ -155,10 +155,10 @@ impl Worker {
     }
 
     /// Handles commands for a moment. The other tasks of the thread wait meanwhile.
-    fn round(&mut self, commands: &mut VecDeque<Command>) {
+    fn iteration(&mut self, commands: &mut VecDeque<Command>) {
         self.ctx.begin();
-        let end = self.ctx.now.moment + ROUND_TIME_MAX;
-        for _ in 0..ROUND_MAX {
+        let end = self.ctx.now.moment + ITERATION_TIME_MAX;
+        for _ in 0..ITERATION_MAX {
             // Fetches come last, so that they delay no write, and one reply carries the records of all these commands.
             if let Some(command) = commands.pop_front() {
                 self.handle(command);
@@ -174,7 +174,7 @@ impl Worker {
         }
     }
 
-    /// Sends one tick to each core whose deadline has passed. Commands are handled between two rounds of ticks, even if
+    /// Sends one tick to each core whose deadline has passed. Commands are handled between two groups of ticks, even if
     /// a core keeps setting deadlines that have passed.
     fn tick(&mut self) {
         self.ctx.begin();

@@ -9,7 +9,7 @@ use klamm_partition::DiskJob;
 use klamm_replication::Lane;
 
 use super::ring;
-use crate::pace::rounds::Rounds;
+use crate::pace::bursts::Bursts;
 use crate::partitions::state::command::Command;
 use crate::partitions::state::context::Context;
 use crate::partitions::state::directory::Directory;
@@ -19,7 +19,7 @@ use crate::partitions::state::threads::Flushing;
 
 pub(crate) fn start(ctx: &mut Context, job: DiskJob) {
     match job {
-        DiskJob::Round(write) => ring::start(ctx, write),
+        DiskJob::GroupCommit(write) => ring::start(ctx, write),
         DiskJob::Flush(order, _) => {
             let (shared, directory, inbox) = (Arc::clone(&ctx.shared), ctx.directory.number, ctx.inbox());
             let flushing = Flushing { job, inbox };
@@ -29,7 +29,7 @@ pub(crate) fn start(ctx: &mut Context, job: DiskJob) {
                     .threads
                     .flushes
                     .submit_owed(move || run(&shared, &shared.directories[directory], flushing)),
-                Lane::CatchUp => in_rounds(&shared, &ctx.directory, |rounds, now| rounds.add(flushing, now)),
+                Lane::CatchUp => in_bursts(&shared, &ctx.directory, |bursts, now| bursts.add(flushing, now)),
             }
         }
         DiskJob::Sync(..) => {
@@ -55,10 +55,10 @@ fn run(shared: &Shared, directory: &Directory, flushing: Flushing) {
 }
 
 /// Applies `change` to the catch-up flushes, and runs those that it returns.
-fn in_rounds(
+fn in_bursts(
     shared: &Arc<Shared>,
     directory: &Arc<Directory>,
-    change: impl FnOnce(&mut Rounds<Flushing>, Instant) -> Vec<Flushing>,
+    change: impl FnOnce(&mut Bursts<Flushing>, Instant) -> Vec<Flushing>,
 ) {
     let begins = change(&mut directory.threads.catch_up_flushes.lock(), Instant::now());
     for flushing in begins {
@@ -70,7 +70,7 @@ fn in_rounds(
                 let number = here.number;
                 shared.metrics.catch_up_pause_seconds.observe(pause);
                 shared.after(pause, move |shared| {
-                    in_rounds(shared, &shared.directories[number], Rounds::resume);
+                    in_bursts(shared, &shared.directories[number], Bursts::resume);
                 });
             }
         });

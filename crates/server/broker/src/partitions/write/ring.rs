@@ -1,4 +1,4 @@
-//! Writes the rounds of a worker's journal: through io_uring where the system permits it, else on a thread.
+//! Writes the group commits of a worker's journal: through io_uring where the system permits it, else on a thread.
 
 use std::io;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub(crate) fn prepare(ctx: &mut Context) {
     }
 }
 
-/// Starts to write a round. `Command::RingReady` or `Command::Flushed` says that this has ended.
+/// Starts to write a group commit. `Command::RingReady` or `Command::Flushed` says that this has ended.
 pub(crate) fn start(ctx: &mut Context, write: JournalWrite) {
     ctx.shared.workers.writes()[ctx.index].busy(ctx.now.moment);
     let started = match &mut ctx.ring {
@@ -61,7 +61,7 @@ pub(crate) fn start(ctx: &mut Context, write: JournalWrite) {
 fn write_on_thread(ctx: &Context, write: JournalWrite) {
     let (shared, index) = (Arc::clone(&ctx.shared), ctx.index);
     ctx.directory.threads.journal.submit_owed(move || {
-        let written = Box::new(DiskResult::Round(write.run()));
+        let written = Box::new(DiskResult::GroupCommit(write.run()));
         ended(&shared, index);
         // The worker may have ended.
         let _ = shared.workers.inboxes()[index].push(Command::Flushed(written));
@@ -91,7 +91,7 @@ fn ended(shared: &Shared, worker: usize) {
     write.idle();
 }
 
-/// The round that the ring has written since the last call.
+/// The group commit that the ring has written since the last call.
 pub(crate) fn finished(ctx: &mut Context) -> Option<Spare> {
     match ctx.ring.as_mut()?.ring.finished()? {
         Finished::Durable(spare) => Some(spare),

@@ -1,8 +1,8 @@
-//! Runs flushes that nobody waits for in rounds, with pauses in which the disk is free for other work.
+//! Runs flushes that nobody waits for in bursts, with pauses in which the disk is free for other work.
 //!
-//! A round consists of the jobs that waited when it began, up to a limit. When all of them are done, there is a pause,
-//! which depends on the time that the round took and on its share of the disk. So the pace follows the speed of the
-//! disk, and other work waits for one round at most.
+//! A burst consists of the jobs that waited when it began, up to a limit. When all of them are done, there is a pause,
+//! which depends on the time that the burst took and on its share of the disk. So the pace follows the speed of the
+//! disk, and other work waits for one burst at most.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -16,18 +16,18 @@ enum State {
 
 /// Decides when jobs run. The caller runs them, and reports when they are done.
 #[derive(Debug)]
-pub struct Rounds<J> {
-    round_max: usize,
+pub struct Bursts<J> {
+    burst_max: usize,
     percent: u32,
     waiting: VecDeque<J>,
     state: State,
 }
 
-impl<J> Rounds<J> {
-    /// A round has at most `round_max` jobs, and rounds take `percent` of the time, from 1 to 100.
-    pub fn new(round_max: usize, percent: u32) -> Self {
+impl<J> Bursts<J> {
+    /// A burst has at most `burst_max` jobs, and bursts take `percent` of the time, from 1 to 100.
+    pub fn new(burst_max: usize, percent: u32) -> Self {
         Self {
-            round_max: round_max.max(1),
+            burst_max: burst_max.max(1),
             percent: percent.clamp(1, 100),
             waiting: VecDeque::new(),
             state: State::Idle,
@@ -49,7 +49,7 @@ impl<J> Rounds<J> {
         }
     }
 
-    /// Reports that a job is done. After the last one of a round, returns how long to pause before `resume`.
+    /// Reports that a job is done. After the last one of a burst, returns how long to pause before `resume`.
     #[must_use]
     pub fn ended(&mut self, now: Instant) -> Option<Duration> {
         let State::Running { since, left } = &mut self.state else {
@@ -74,7 +74,7 @@ impl<J> Rounds<J> {
     }
 
     fn begin(&mut self, now: Instant) -> Vec<J> {
-        let count = self.waiting.len().min(self.round_max);
+        let count = self.waiting.len().min(self.burst_max);
         self.state = match count {
             0 => State::Idle,
             left => State::Running { since: now, left },
@@ -91,31 +91,31 @@ mod tests {
     const NONE: [i32; 0] = [];
 
     #[test]
-    fn a_round_is_what_waited_when_it_began() {
+    fn a_burst_is_what_waited_when_it_began() {
         let now = Instant::now();
-        let mut rounds = Rounds::new(2, 50);
-        assert_eq!(rounds.add(1, now), [1]);
+        let mut bursts = Bursts::new(2, 50);
+        assert_eq!(bursts.add(1, now), [1]);
         for job in 2..=4 {
-            assert_eq!(rounds.add(job, now), NONE);
+            assert_eq!(bursts.add(job, now), NONE);
         }
-        assert_eq!(rounds.ended(now + 10 * MS), Some(10 * MS));
-        assert_eq!(rounds.add(5, now + 15 * MS), NONE, "nothing begins in a pause");
-        assert_eq!(rounds.resume(now + 20 * MS), [2, 3]);
-        assert_eq!(rounds.ended(now + 21 * MS), None);
-        assert_eq!(rounds.ended(now + 24 * MS), Some(4 * MS));
-        assert_eq!(rounds.resume(now + 28 * MS), [4, 5]);
-        assert_eq!((rounds.ended(now), rounds.ended(now)), (None, Some(Duration::ZERO)));
-        assert_eq!(rounds.resume(now), NONE);
-        assert_eq!(rounds.add(6, now), [6], "who comes to an idle disk waits for nobody");
+        assert_eq!(bursts.ended(now + 10 * MS), Some(10 * MS));
+        assert_eq!(bursts.add(5, now + 15 * MS), NONE, "nothing begins in a pause");
+        assert_eq!(bursts.resume(now + 20 * MS), [2, 3]);
+        assert_eq!(bursts.ended(now + 21 * MS), None);
+        assert_eq!(bursts.ended(now + 24 * MS), Some(4 * MS));
+        assert_eq!(bursts.resume(now + 28 * MS), [4, 5]);
+        assert_eq!((bursts.ended(now), bursts.ended(now)), (None, Some(Duration::ZERO)));
+        assert_eq!(bursts.resume(now), NONE);
+        assert_eq!(bursts.add(6, now), [6], "who comes to an idle disk waits for nobody");
     }
 
     #[test]
     fn the_pause_leaves_others_their_share() {
         let now = Instant::now();
         for (percent, pause) in [(100, 0), (80, 25), (50, 100), (20, 400), (1, 9_900)] {
-            let mut rounds = Rounds::new(1, percent);
-            assert_eq!(rounds.add((), now), [()]);
-            assert_eq!(rounds.ended(now + 100 * MS), Some(pause * MS), "{percent} %");
+            let mut bursts = Bursts::new(1, percent);
+            assert_eq!(bursts.add((), now), [()]);
+            assert_eq!(bursts.ended(now + 100 * MS), Some(pause * MS), "{percent} %");
         }
     }
 }
