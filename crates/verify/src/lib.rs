@@ -36,6 +36,6 @@ pub use queue::{QueueJudge, QueueTotals};
 pub use report::{Description, Queue, Report, Transactions, Unavailability, to_html};
 pub use transactions::{TransactionJudge, TransactionTotals};
 pub use workload::{
-    DrillRun, Live, Load, Progress, QueueMonitor, QueueRun, Recorder, Run, TransactionMonitor, TransactionRun, WhenCut,
-    Workload, WorkloadError, read_restored,
+    DrillRun, Live, Load, OnTruncation, Progress, QueueMonitor, QueueRun, Recorder, Run, TransactionMonitor,
+    TransactionRun, Workload, WorkloadError, read_restored,
 };

@@ -95,7 +95,7 @@ pub enum Alarm {
         high_watermark: HighWatermark,
     },
     /// This replica must truncate records that it knew to be committed. Only an unclean election explains this.
-    CutBelowHighWatermark { to: Offset, high_watermark: HighWatermark },
+    TruncatedBelowHighWatermark { to: Offset, high_watermark: HighWatermark },
     /// The disk failed, the replica has stopped.
     DiskFailed,
     /// The log is damaged from this offset on.

@@ -4,9 +4,9 @@
 //!              subscribe                accepted
 //!   Waiting ──────────────► Subscribing ─────────► Streaming
 //!      ▲                      │      ▲                │
-//!      │ refused, stream lost │      │ cut            │
+//!      │ refused, stream lost │      │ truncated      │
 //!      ├──────────────────────┤      │                │
-//!      │                      └───► Cutting           │
+//!      │                      └───► Truncating        │
 //!      │                     diverged, out of range   │
 //!      └──────────────────────────────────────────────┘
 //! ```
@@ -14,18 +14,18 @@
 //! The log is truncated where the leader epochs show that it diverges from the leader's log, never at the high
 //! watermark. The truncation is durable before anything is appended. Each `Follower` value lives for one leader epoch.
 
-mod cuts;
+mod truncations;
 
 use klamm_record::Batch;
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{HighWatermark, LeaderEpoch, LogStartOffset, Moment, NodeId, Offset};
 
-use self::cuts::{cannot_begin_with, corrected_producers, divergence};
+use self::truncations::{cannot_begin_with, corrected_producers, divergence};
 use crate::catch_up::CatchUp;
 use crate::credit::CreditWindow;
 use crate::effect::{self, Alarm, Effect, Lane, Role};
 use crate::event::{ReplicaBatches, SubscribeAnswer, SubscribeAnswered, SubscriptionNumber};
-use crate::log_state::{Cut, LogState, PendingAppend};
+use crate::log_state::{LogState, PendingAppend, Truncation};
 use crate::producers::{PRODUCERS_TOLD_MAX, ProducerTable};
 use crate::replica::Context;
 use crate::throttle::{Allowance, Throttle, ThrottleGrant};
@@ -42,7 +42,7 @@ enum State {
     /// The leader has not answered yet.
     Subscribing,
     /// The log is being truncated. Then the follower subscribes again, and the logs are compared again.
-    Cutting,
+    Truncating,
     /// The logs agree, and the leader pushes batches.
     Streaming,
 }
@@ -86,8 +86,8 @@ impl Follower {
             retry_at: ctx.now.moment,
         };
         if is_planted(Bug::CutAtHighWatermark) && high_watermark < ctx.log.accepted {
-            ctx.log.want_cut(Cut::To(high_watermark));
-            state = State::Cutting;
+            ctx.log.want_truncation(Truncation::To(high_watermark));
+            state = State::Truncating;
         }
         Follower {
             leader,
@@ -124,7 +124,7 @@ impl Follower {
 
     /// Ends the role and unsubscribes from the former leader, with the newest epoch known.
     pub fn step_down(mut self, ctx: &mut Context<'_>, newest_epoch: LeaderEpoch) {
-        ctx.log.forget_cut();
+        ctx.log.forget_truncation();
         Allowance::reset(&mut self.allowance, None, ctx.effects);
         if matches!(self.state, State::Subscribing | State::Streaming) {
             unsubscribe(ctx, self.leader, self.subscription, newest_epoch);
@@ -158,12 +158,12 @@ impl Follower {
             SubscribeAnswer::Recopy { log_start, producers } => {
                 // The leader has all of these records that are still valid, so nothing is lost.
                 (self.begins_for, self.tier_start) = (log_start, None);
-                self.state = State::Cutting;
+                self.state = State::Truncating;
                 ctx.log.want_restart(log_start.into(), producers);
             }
             SubscribeAnswer::Diverged { epoch, end_offset } => {
-                let cut = divergence(ctx, epoch, end_offset);
-                self.cut(ctx, cut);
+                let truncation = divergence(ctx, epoch, end_offset);
+                self.truncate(ctx, truncation);
             }
             SubscribeAnswer::OutOfRange { log_start, producers } => {
                 self.begins_for = log_start;
@@ -223,7 +223,7 @@ impl Follower {
     pub fn truncated(&mut self, ctx: &mut Context<'_>) {
         // A log that restarts with a batch around the leader's log start begins below it again.
         self.log_start_asked = LogStartOffset(0);
-        if self.state == State::Cutting {
+        if self.state == State::Truncating {
             self.subscribe(ctx);
         }
     }
@@ -422,19 +422,19 @@ impl Follower {
         };
     }
 
-    fn cut(&mut self, ctx: &mut Context<'_>, cut: Cut) {
-        let (Cut::To(to) | Cut::RestartAt(to)) = cut;
-        if cut == Cut::RestartAt(ctx.log.local_start.into()) {
+    fn truncate(&mut self, ctx: &mut Context<'_>, truncation: Truncation) {
+        let (Truncation::To(to) | Truncation::RestartAt(to)) = truncation;
+        if truncation == Truncation::RestartAt(ctx.log.local_start.into()) {
             // The next subscription adds the transactions that only the truncated records had ended.
             let producers = ctx.log.producers.below(to, PRODUCERS_TOLD_MAX);
             return self.restart(ctx, to, producers);
         }
-        self.begin_cutting(ctx, to);
-        ctx.log.want_cut(cut);
+        self.begin_truncating(ctx, to);
+        ctx.log.want_truncation(truncation);
     }
 
     fn restart(&mut self, ctx: &mut Context<'_>, at: Offset, producers: ProducerTable) {
-        self.begin_cutting(ctx, at);
+        self.begin_truncating(ctx, at);
         ctx.log.want_restart(at, producers);
     }
 
@@ -444,20 +444,20 @@ impl Follower {
             // Until this broker's metadata show the tier, the replica would take the tiered end for the log start.
             return self.wait(ctx);
         }
-        (self.state, self.begins_for) = (State::Cutting, LogStartOffset(0));
+        (self.state, self.begins_for) = (State::Truncating, LogStartOffset(0));
         self.tier_start = Some((start.offset(), start.epochs.before(start.offset())));
         ctx.log.want_restart_at_tier(start);
     }
 
-    fn begin_cutting(&mut self, ctx: &mut Context<'_>, to: Offset) {
+    fn begin_truncating(&mut self, ctx: &mut Context<'_>, to: Offset) {
         (ctx.log.has_diverged, self.tier_start) = (true, None);
         let high_watermark = ctx.log.high_watermark;
         // An empty log that begins a little earlier loses nothing.
         if to < high_watermark.into() && !ctx.log.is_empty() {
             ctx.effects
-                .push(Effect::Raise(Alarm::CutBelowHighWatermark { to, high_watermark }));
+                .push(Effect::Raise(Alarm::TruncatedBelowHighWatermark { to, high_watermark }));
         }
-        self.state = State::Cutting;
+        self.state = State::Truncating;
     }
 
     /// From its current end on, this log will lack the same tombstones and markers as the leader's log.

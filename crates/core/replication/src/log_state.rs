@@ -33,17 +33,17 @@ pub(crate) struct PendingAppend {
 
 /// How to truncate the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cut {
+pub(crate) enum Truncation {
     To(Offset),
     RestartAt(Offset),
 }
 
 #[derive(Debug)]
-enum Cutting {
+enum TruncationState {
     No,
     /// Waits until no append and no flush is pending.
-    Wanted(Cut),
-    Given(Cut),
+    Wanted(Truncation),
+    Given(Truncation),
 }
 
 /// Whether written records must be flushed now.
@@ -100,7 +100,7 @@ pub(crate) struct LogState {
     /// When the [`FlushLimits`] require the next flush.
     pub flush_at: Option<Moment>,
     mark: UnflushedMark,
-    cutting: Cutting,
+    truncation: TruncationState,
     /// The leader may lack the records that the pending truncation removes.
     pub has_diverged: bool,
     /// The producer state with which a restarted log begins.
@@ -145,7 +145,7 @@ impl LogState {
             } else {
                 UnflushedMark::Absent
             },
-            cutting: Cutting::No,
+            truncation: TruncationState::No,
             has_diverged: false,
             inherited: ProducerTable::default(),
             inherited_epochs: None,
@@ -212,7 +212,7 @@ impl LogState {
 
     /// No append or truncation is pending, so the log end is certain.
     pub fn is_settled(&self) -> bool {
-        self.pending.is_empty() && matches!(self.cutting, Cutting::No)
+        self.pending.is_empty() && matches!(self.truncation, TruncationState::No)
     }
 
     pub fn flushed_to(&mut self, flush: FlushId, offset: Offset) {
@@ -305,38 +305,43 @@ impl LogState {
         self.flush_due |= self.flush_at.take_if(|at| *at <= now).is_some();
     }
 
-    pub fn want_cut(&mut self, cut: Cut) {
-        let (Cut::To(to) | Cut::RestartAt(to)) = cut;
-        self.cutting = Cutting::Wanted(cut);
+    pub fn want_truncation(&mut self, truncation: Truncation) {
+        let (Truncation::To(to) | Truncation::RestartAt(to)) = truncation;
+        self.truncation = TruncationState::Wanted(truncation);
         (self.inherited, self.inherited_epochs) = (ProducerTable::new(to), None);
     }
 
     /// Requests a restart of the log at `at`, with the state of the producers whose records were deleted.
     pub fn want_restart(&mut self, at: Offset, producers: ProducerTable) {
-        self.cutting = Cutting::Wanted(Cut::RestartAt(at));
+        self.truncation = TruncationState::Wanted(Truncation::RestartAt(at));
         (self.inherited, self.inherited_epochs) = (producers, None);
     }
 
     /// Requests a restart of the log at the tiered end.
     pub fn want_restart_at_tier(&mut self, start: TierStart) {
-        self.cutting = Cutting::Wanted(Cut::RestartAt(start.offset()));
+        self.truncation = TruncationState::Wanted(Truncation::RestartAt(start.offset()));
         (self.inherited, self.inherited_epochs) = (start.producers, Some(start.epochs));
     }
 
     /// Drops a truncation that has not been issued yet, because the role that wanted it has ended.
-    pub fn forget_cut(&mut self) {
-        if matches!(self.cutting, Cutting::Wanted(_)) {
-            self.cutting = Cutting::No;
+    pub fn forget_truncation(&mut self) {
+        if matches!(self.truncation, TruncationState::Wanted(_)) {
+            self.truncation = TruncationState::No;
             self.has_diverged = false;
         }
     }
 
     /// Applies a completed truncation and returns it; `None` if none was pending.
-    pub fn truncated(&mut self, start: LocalStartOffset, log_end: Offset, producers: ProducerTable) -> Option<Cut> {
-        let Cutting::Given(cut) = self.cutting else {
+    pub fn truncated(
+        &mut self,
+        start: LocalStartOffset,
+        log_end: Offset,
+        producers: ProducerTable,
+    ) -> Option<Truncation> {
+        let TruncationState::Given(truncation) = self.truncation else {
             return None;
         };
-        self.cutting = Cutting::No;
+        self.truncation = TruncationState::No;
         self.has_diverged = false;
         let producer_ids_max = self.producers.ids_max();
         let log_start = if self.is_tiered() {
@@ -344,36 +349,36 @@ impl LogState {
         } else {
             LogStartOffset(start.0)
         };
-        match cut {
-            Cut::To(_) => self.epochs.truncate(log_end),
-            Cut::RestartAt(_) => {
+        match truncation {
+            Truncation::To(_) => self.epochs.truncate(log_end),
+            Truncation::RestartAt(_) => {
                 self.epochs = EpochTable::new(self.inherited_epochs.take().unwrap_or_default(), log_start);
             }
         }
         (self.log_start, self.local_start) = (log_start, start);
-        self.log_start_stored = match cut {
-            // The cut has stored no log start.
-            Cut::To(_) => self.log_start_stored.min(log_start),
+        self.log_start_stored = match truncation {
+            // The truncation has stored no log start.
+            Truncation::To(_) => self.log_start_stored.min(log_start),
             // A restart clears the checkpoints, and the first segment of a tiered log does not show the log start.
-            Cut::RestartAt(_) if self.is_tiered() => LogStartOffset(0),
-            Cut::RestartAt(_) => log_start,
+            Truncation::RestartAt(_) if self.is_tiered() => LogStartOffset(0),
+            Truncation::RestartAt(_) => log_start,
         };
         self.log_start_storing = None;
         self.accepted = log_end;
         self.written = log_end;
-        self.flushed = match cut {
-            Cut::To(_) => self.flushed.min(log_end),
-            Cut::RestartAt(_) => log_end,
+        self.flushed = match truncation {
+            Truncation::To(_) => self.flushed.min(log_end),
+            Truncation::RestartAt(_) => log_end,
         };
-        self.high_watermark = HighWatermark(match cut {
-            Cut::To(_) => self.high_watermark.0.min(log_end.0),
+        self.high_watermark = HighWatermark(match truncation {
+            Truncation::To(_) => self.high_watermark.0.min(log_end.0),
             // Everything below the leader's log start or the tiered end is committed.
-            Cut::RestartAt(_) => log_end.0,
+            Truncation::RestartAt(_) => log_end.0,
         });
         self.producers = producers;
         self.producers.limit(producer_ids_max);
         self.producers.committed(self.high_watermark);
-        Some(cut)
+        Some(truncation)
     }
 
     pub fn raise_high_watermark(&mut self, to: HighWatermark) -> bool {
@@ -398,22 +403,22 @@ impl LogState {
         if self.flushing.is_some() {
             return;
         }
-        match self.cutting {
-            Cutting::Given(_) => {}
-            Cutting::Wanted(cut) => {
+        match self.truncation {
+            TruncationState::Given(_) => {}
+            TruncationState::Wanted(truncation) => {
                 if self.pending.is_empty() {
-                    self.cutting = Cutting::Given(cut);
+                    self.truncation = TruncationState::Given(truncation);
                     let producers = std::mem::take(&mut self.inherited);
-                    effects.push(match (cut, self.inherited_epochs.clone()) {
-                        (Cut::To(to), _) => Effect::Truncate { to },
-                        (Cut::RestartAt(at), None) => Effect::RestartLog { at, producers },
-                        (Cut::RestartAt(_), Some(epochs)) => {
+                    effects.push(match (truncation, self.inherited_epochs.clone()) {
+                        (Truncation::To(to), _) => Effect::Truncate { to },
+                        (Truncation::RestartAt(at), None) => Effect::RestartLog { at, producers },
+                        (Truncation::RestartAt(_), Some(epochs)) => {
                             Effect::RestartAtTier(Box::new(TierStart { epochs, producers }))
                         }
                     });
                 }
             }
-            Cutting::No => {
+            TruncationState::No => {
                 if self.flushed < self.written && (need == FlushNeed::Always || self.flush_due) {
                     self.flushes_given += 1;
                     let flush = FlushId(self.flushes_given);
@@ -435,7 +440,7 @@ impl LogState {
         self.stopped = true;
         self.pending.clear();
         self.flushing = None;
-        self.cutting = Cutting::No;
+        self.truncation = TruncationState::No;
     }
 
     pub fn validate(&self) -> Result<(), String> {

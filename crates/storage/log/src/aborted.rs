@@ -335,7 +335,7 @@ impl Log {
     }
 
     /// Removes the entries whose markers are at or above the new log end. The files of later segments are gone already.
-    pub(crate) fn cut_aborted(&mut self, end: Offset) -> Result<(), DiskError> {
+    pub(crate) fn truncate_aborted(&mut self, end: Offset) -> Result<(), DiskError> {
         let active = self.active();
         let (base, files) = (active.base, active.files.clone());
         self.aborted.retain(|&segment, _| segment <= base);

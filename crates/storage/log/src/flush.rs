@@ -49,7 +49,7 @@ pub(crate) struct Shared {
     /// Held while the file of a resume point changes. Taken after `syncing`.
     pub resume_points: Mutex<resume::ByKind<Option<resume::Stored>>>,
     /// Where the log would end if its failed truncation had succeeded.
-    pub failed_cut: OnceLock<Offset>,
+    pub failed_truncation: OnceLock<Offset>,
 }
 
 /// Where the next log begins to count.
@@ -65,7 +65,7 @@ impl Shared {
             dir_dirty: AtomicBool::new(false),
             epochs_saved: AtomicU64::new(0),
             resume_points: Mutex::default(),
-            failed_cut: OnceLock::new(),
+            failed_truncation: OnceLock::new(),
         }
     }
 
@@ -88,9 +88,9 @@ impl Shared {
         self.failure.fetch_max(rank, Ordering::AcqRel);
     }
 
-    pub fn fail_cut(&self, end: Offset) {
+    pub fn fail_truncation(&self, end: Offset) {
         self.fail(Failure::Flush);
-        self.failed_cut.get_or_init(|| end);
+        self.failed_truncation.get_or_init(|| end);
     }
 
     /// Clears a failed write or damage, for example after a truncation removed it. A failed flush stays.

@@ -84,7 +84,7 @@ pub use journal::{
 };
 pub use log::{Appended, Log};
 pub use read::{ColdRead, Read};
-pub use recovery::{Cut, Rebuilt, Recovery, RecoveryHint};
+pub use recovery::{Rebuilt, Recovery, RecoveryHint, TornTail};
 pub use resume::{ResumeError, ResumeJob, ResumeKind};
 pub use retention::{RemoveJob, Retired};
 pub use salvage::{SegmentFile, segment_files};

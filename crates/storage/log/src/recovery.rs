@@ -54,7 +54,7 @@ pub struct RecoveryHint {
 pub struct Recovery {
     pub log_end_offset: Offset,
     /// What was truncated above the recovery point.
-    pub cut: Option<Cut>,
+    pub torn_tail: Option<TornTail>,
     /// Damage below the recovery point. The log then ends before the damage and accepts no batches until it is
     /// truncated. Everything on the disk is unchanged.
     pub damage: Option<Damage>,
@@ -70,7 +70,7 @@ pub struct Recovery {
 
 /// An interrupted write, which was removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cut {
+pub struct TornTail {
     /// The log end offset after the truncation.
     pub from: Offset,
     pub bytes: u64,
@@ -119,7 +119,7 @@ struct Opening {
     scanned: Vec<Scanned>,
     epochs: EpochCache,
     rebuilt: Rebuilt,
-    cut: Option<Cut>,
+    torn_tail: Option<TornTail>,
     damage: Option<Damage>,
     beyond_damage: Vec<Offset>,
 }
@@ -138,7 +138,7 @@ impl Opening {
             scanned: Vec::new(),
             epochs: EpochCache::default(),
             rebuilt: Rebuilt::default(),
-            cut: None,
+            torn_tail: None,
             damage: None,
             beyond_damage: Vec::new(),
         }
@@ -334,7 +334,7 @@ impl Opening {
                 log.sync_data().map_err(disk_error("syncing", files, Part::Log))?;
             }
         }
-        self.cut = Some(Cut {
+        self.torn_tail = Some(TornTail {
             from: stop.offset,
             bytes,
             cause: stop.kind,
@@ -392,7 +392,7 @@ impl Opening {
         log.release_files();
         let recovery = Recovery {
             log_end_offset: end,
-            cut: self.cut,
+            torn_tail: self.torn_tail,
             damage: self.damage,
             rebuilt: self.rebuilt,
             aborted_from,

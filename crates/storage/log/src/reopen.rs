@@ -45,7 +45,12 @@ impl Log {
         self.probe()?;
         self.shared.fail(Failure::Flush);
         self.shared.next_revision();
-        Ok(self.shared.failed_cut.get().copied().unwrap_or(self.log_end_offset()))
+        Ok(self
+            .shared
+            .failed_truncation
+            .get()
+            .copied()
+            .unwrap_or(self.log_end_offset()))
     }
 
     /// Tests whether the open segment can grow. If the zeros stay, recovery removes them like a torn write.

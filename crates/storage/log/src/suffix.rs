@@ -39,7 +39,7 @@ impl Log {
     /// # Errors
     /// As [`Log::truncation_end`].
     pub fn suffix(&self, offset: Offset) -> Result<Suffix, ChangeError> {
-        let (first, place) = self.cut_at(offset)?;
+        let (first, place) = self.locate_truncation(offset)?;
         let bases = self.segments[first..].iter().map(|segment| segment.base);
         let mut pieces = Vec::new();
         for (number, base) in bases.chain(self.beyond_damage.iter().copied()).enumerate() {

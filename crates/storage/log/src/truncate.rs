@@ -21,7 +21,7 @@ use crate::segment::{Hint, ReadFault, Segment, SegmentView};
 use crate::snapshots;
 
 /// Where a segment is truncated.
-pub(crate) struct CutPlace {
+pub(crate) struct TruncationPoint {
     pub position: u64,
     /// The log end offset after the truncation.
     pub end: Offset,
@@ -34,11 +34,11 @@ impl Log {
     /// # Errors
     /// As [`Log::truncate_to`], but nothing changes.
     pub fn truncation_end(&self, offset: Offset) -> Result<Offset, ChangeError> {
-        Ok(self.cut_at(offset)?.1.end)
+        Ok(self.locate_truncation(offset)?.1.end)
     }
 
     /// The number of the segment to truncate, and the place in it.
-    pub(crate) fn cut_at(&self, offset: Offset) -> Result<(usize, CutPlace), ChangeError> {
+    pub(crate) fn locate_truncation(&self, offset: Offset) -> Result<(usize, TruncationPoint), ChangeError> {
         let (start, end) = (self.segments[0].base, self.log_end_offset());
         if offset < start || offset > end {
             return Err(ChangeError::OutOfRange { offset, start, end });
@@ -46,7 +46,7 @@ impl Log {
         self.write_deferred()?;
         let number = self.segments.partition_point(|segment| segment.base <= offset).max(1) - 1;
         let segment = &self.segments[number];
-        Ok((number, cut_place(&segment.view(&self.config), segment, offset)?))
+        Ok((number, truncation_point(&segment.view(&self.config), segment, offset)?))
     }
 
     /// Removes all batches that reach past `offset` and returns the log end offset, which is lower if `offset` is
@@ -65,18 +65,19 @@ impl Log {
             None if offset == self.log_end_offset() => return Ok(offset),
             None | Some(Failure::Write | Failure::Damaged) => {}
         }
-        let (keep, place) = self.cut_at(offset)?;
+        let (keep, place) = self.locate_truncation(offset)?;
         let shared = self.shared.clone();
         let _guard = shared.lock_syncs();
         shared.next_revision();
         let end = place.end;
-        self.cut(keep, place).inspect_err(|_| shared.fail_cut(end))?;
+        self.truncate_segments(keep, place)
+            .inspect_err(|_| shared.fail_truncation(end))?;
         shared.mend();
         Ok(self.log_end_offset())
     }
 
     /// Truncates a segment and removes those after it.
-    fn cut(&mut self, keep: usize, place: CutPlace) -> Result<(), DiskError> {
+    fn truncate_segments(&mut self, keep: usize, place: TruncationPoint) -> Result<(), DiskError> {
         self.forget_resume_point_above(place.end)?;
         if place.end < self.compacted_to {
             progress::remove(&*self.disk, &self.dir)?;
@@ -91,9 +92,9 @@ impl Log {
             segment.files.release();
             self.remove_segment(segment.base)?;
         }
-        cut_segment(self.active_mut(), place)?;
+        truncate_segment(self.active_mut(), place)?;
         let end = self.log_end_offset();
-        self.cut_aborted(end)?;
+        self.truncate_aborted(end)?;
         self.forget_above(end)?;
         self.shared.sync_dir(&*self.disk, &self.dir)?;
         self.flushed = self.flushed.min(end);
@@ -146,7 +147,7 @@ impl Log {
         let _guard = shared.lock_syncs();
         shared.next_revision();
         self.start_again(offset, snapshot)
-            .inspect_err(|_| shared.fail_cut(Offset(0)))?;
+            .inspect_err(|_| shared.fail_truncation(Offset(0)))?;
         shared.mend();
         Ok(())
     }
@@ -230,7 +231,7 @@ pub(crate) fn remove_segment_files(disk: &dyn Disk, dir: &Path, base: Offset) ->
 }
 
 /// Finds the first batch that reaches past `offset`, or the end of the valid batches if that comes first.
-fn cut_place(view: &SegmentView, segment: &Segment, offset: Offset) -> Result<CutPlace, ChangeError> {
+fn truncation_point(view: &SegmentView, segment: &Segment, offset: Offset) -> Result<TruncationPoint, ChangeError> {
     let disk = |source| DiskError {
         act: "reading",
         path: view.files.path(Part::Log),
@@ -242,7 +243,7 @@ fn cut_place(view: &SegmentView, segment: &Segment, offset: Offset) -> Result<Cu
     };
     // If the hint is wrong, the second attempt starts at the front of the segment.
     for start in [from_hint.unwrap_or(0), 0] {
-        match walk_to_cut(view, start, offset) {
+        match walk_to_truncation_point(view, start, offset) {
             Ok(Some(place)) => return Ok(place),
             Ok(None) => {}
             Err(ReadFault::Disk(error)) => return Err(error.into()),
@@ -251,26 +252,30 @@ fn cut_place(view: &SegmentView, segment: &Segment, offset: Offset) -> Result<Cu
         }
     }
     // The first batch is unreadable, so nothing of the segment is kept.
-    Ok(CutPlace {
+    Ok(TruncationPoint {
         position: 0,
         end: view.base,
     })
 }
 
 /// `None` if there is no valid batch at `start`, or if it begins after `offset`.
-fn walk_to_cut(view: &SegmentView, start: u64, offset: Offset) -> Result<Option<CutPlace>, ReadFault> {
+fn walk_to_truncation_point(
+    view: &SegmentView,
+    start: u64,
+    offset: Offset,
+) -> Result<Option<TruncationPoint>, ReadFault> {
     let first = (start == 0).then_some(view.base);
     let mut walk = HeaderWalk::new(view.extent(start, Wait::Allowed)?, first, Wait::Allowed);
-    let mut place = first.map(|end| CutPlace { position: start, end });
+    let mut place = first.map(|end| TruncationPoint { position: start, end });
     loop {
         match walk.next() {
             Ok(Some((_, header))) if header.base_offset > offset && place.is_none() => return Ok(None),
             Ok(Some((position, header))) if header.next_offset() > offset => {
                 let end = header.base_offset;
-                return Ok(Some(CutPlace { position, end }));
+                return Ok(Some(TruncationPoint { position, end }));
             }
             Ok(Some((position, header))) => {
-                place = Some(CutPlace {
+                place = Some(TruncationPoint {
                     position: position + header.size() as u64,
                     end: header.next_offset(),
                 });
@@ -282,7 +287,7 @@ fn walk_to_cut(view: &SegmentView, start: u64, offset: Offset) -> Result<Option<
 }
 
 /// Shortens the file and the indexes, and makes the file's length durable.
-fn cut_segment(segment: &mut Segment, place: CutPlace) -> Result<(), DiskError> {
+fn truncate_segment(segment: &mut Segment, place: TruncationPoint) -> Result<(), DiskError> {
     let files = segment.files.clone();
     let log = files.open(Part::Log)?;
     files.deferred.end_reservation(place.position);

@@ -1,9 +1,9 @@
 //! The marks of the partitions in a data directory, kept in three checkpoint files that are written together.
 //!
-//! * recovery points: everything below them was flushed; recovery may cut only above them.
+//! * recovery points: everything below them was flushed; recovery may truncate only above them.
 //! * high watermarks, as lower bounds, and log starts.
 //!
-//! One thread writes them every few seconds. When a log is cut, its marks must be lowered on disk before anything new
+//! One thread writes them every few seconds. When a log is truncated, its marks must be lowered on disk before anything new
 //! is appended, because other records may get the same offsets later. The workers decide which offsets are right, not
 //! this code.
 
@@ -95,12 +95,12 @@ impl Checkpoints {
         }
     }
 
-    /// Lowers all marks above `to`, before a log is cut back to it. Durable when it returns.
+    /// Lowers all marks above `to`, before a log is truncated to it. Durable when it returns.
     pub fn lower(&self, partition: TopicPartition, to: Offset) -> Result<(), DiskError> {
         let mut durable = self.durable.lock();
-        self.change(partition, |marks| marks.cut(to));
+        self.change(partition, |marks| marks.truncate(to));
         match durable.get(&partition) {
-            Some(marks) if *marks != marks.cut(to) => self.write_all(&mut durable),
+            Some(marks) if *marks != marks.truncate(to) => self.write_all(&mut durable),
             _ => Ok(()),
         }
     }
@@ -213,10 +213,10 @@ mod tests {
         assert_eq!((open().get(at(1)), open().get(at(2))), (None, Some(marks(5, 5, 0))));
     }
 
-    /// Found by simulation: after an election with data loss a log was cut, but its higher high watermark was kept. The
+    /// Found by simulation: after an election with data loss a log was truncated, but its higher high watermark was kept. The
     /// next start trusted it when other records had these offsets, and a reader was sent into the middle of a batch.
     #[test]
-    fn no_mark_lies_above_a_log_that_was_cut() {
+    fn no_mark_lies_above_a_log_that_was_truncated() {
         let temporary = tempfile::tempdir().unwrap();
         let open = || Checkpoints::open(Arc::new(RealDisk), temporary.path()).unwrap();
         let at = at(1);

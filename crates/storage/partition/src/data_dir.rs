@@ -20,7 +20,7 @@ use crate::location::Location;
 use crate::open::{OpenError, Opening, open};
 use crate::reopen::{Remains, Shortfall, fault_of};
 use crate::set_aside::{self, Protection};
-use crate::{Cut, CutError, Marks};
+use crate::{Marks, Truncation, TruncationError};
 
 /// Why a partition cannot be hosted.
 #[derive(Debug, thiserror::Error)]
@@ -118,20 +118,20 @@ impl DataDir {
     }
 
     /// Truncates a log, and returns the events for its replica. Protected records are set aside first.
-    pub fn cut(
+    pub fn truncate(
         &self,
         partition: &NamedPartition,
         log: &mut Log,
-        cut: Cut,
+        truncation: Truncation,
         protection: Protection,
         now: Timestamp,
-    ) -> Result<Vec<Event>, CutError> {
-        log.check_descriptors().map_err(CutError::SetAside)?;
-        if let Some(path) = set_aside::save(self, partition, log, &cut, protection)? {
+    ) -> Result<Vec<Event>, TruncationError> {
+        log.check_descriptors().map_err(TruncationError::SetAside)?;
+        if let Some(path) = set_aside::save(self, partition, log, &truncation, protection)? {
             tracing::warn!(path = %path.display(), "set records aside before a truncation; see `klamm set-aside list`");
         }
         let lower = |to| self.checkpoints.lower(partition.id, to);
-        crate::cut::cut(log, &partition.name, cut, now, lower)
+        crate::truncation::truncate(log, &partition.name, truncation, now, lower)
     }
 
     /// Gives the directories of running replicas these names, with one sync.

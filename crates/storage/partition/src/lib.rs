@@ -6,7 +6,6 @@
 //! the caller.
 
 mod checkpoint;
-mod cut;
 mod data_dir;
 mod directory;
 mod flusher;
@@ -26,6 +25,7 @@ mod retention;
 pub mod set_aside;
 mod step;
 pub mod tier;
+mod truncation;
 pub mod worker;
 mod write;
 
@@ -33,7 +33,6 @@ mod write;
 mod tests;
 
 pub use checkpoint::Checkpoints;
-pub use cut::{Cut, CutError};
 pub use data_dir::{DataDir, HostError, Opened};
 pub use directory::{DirectoryError, is_partition_name};
 pub use flusher::{DiskJob, DiskResult, FlushTask, Flusher, Logs};
@@ -50,4 +49,5 @@ pub use recovery::{Recovered, RecoveredReplica, Recovery, RecoveryReport, Scan};
 pub use reopen::{Shortfall, fault_of};
 pub use retention::{Expired, delete_expired, log_config_for};
 pub use step::{Shell, admit, step, without_room};
+pub use truncation::{Truncation, TruncationError};
 pub use write::{advance_log_start, append, keep_producers, prepare_resume_point};

@@ -7,7 +7,7 @@ use klamm_types::Offset;
 /// The marks of one partition. All are lower bounds: older marks are safe, but cost time at the next start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Marks {
-    /// Everything below was flushed; recovery may cut only above.
+    /// Everything below was flushed; recovery may truncate only above.
     pub recovery_point: Offset,
     pub high_watermark: Offset,
     pub log_start: Offset,
@@ -15,7 +15,7 @@ pub struct Marks {
 
 impl Marks {
     /// The marks of a running replica. `None` if its log has failed: what the disk holds is then uncertain, for example
-    /// after a cut that failed, so the older marks must stay.
+    /// after a truncation that failed, so the older marks must stay.
     pub fn of(replica: &Replica, log: &Log) -> Option<Marks> {
         log.failure().is_none().then(|| Marks {
             recovery_point: log.flushed_offset(),
@@ -43,8 +43,8 @@ impl Marks {
         }
     }
 
-    /// The marks for a log that is cut back to `to`.
-    pub fn cut(self, to: Offset) -> Marks {
+    /// The marks for a log that is truncated to `to`.
+    pub fn truncate(self, to: Offset) -> Marks {
         Marks {
             recovery_point: self.recovery_point.min(to),
             ..self.found(to)

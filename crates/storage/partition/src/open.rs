@@ -51,8 +51,8 @@ pub fn open(data: &Path, partition: &NamedPartition, opening: Opening<'_>) -> Re
     let dir = data.join(name);
     let unflushed_mark = UnflushedMark::is_set(opening.disk.as_ref(), &dir)?;
     let (mut log, recovery) = open_log(&dir, partition, &opening)?;
-    if let Some(cut) = &recovery.cut {
-        let (from, bytes) = (cut.from.0, cut.bytes);
+    if let Some(torn_tail) = &recovery.torn_tail {
+        let (from, bytes) = (torn_tail.from.0, torn_tail.bytes);
         tracing::info!(partition = name, from, bytes, "recovery truncated an incomplete write");
     }
     if let Some(damage) = &recovery.damage {
@@ -141,7 +141,7 @@ fn restore(
 }
 
 /// Writes the transaction indexes anew that recovery has found incomplete, if that is still to be done. Returns damage that
-/// it has met: what lies behind is not known, so it is done after the cut that follows, or by the next start.
+/// it has met: what lies behind is not known, so it is done after the truncation that follows, or by the next start.
 pub(crate) fn rebuild_aborted(log: &mut Log, name: &str, now: Timestamp) -> Result<Option<Offset>, ReadError> {
     let Some(from) = log.aborted_from() else {
         return Ok(None);

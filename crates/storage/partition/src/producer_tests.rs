@@ -12,10 +12,10 @@ use klamm_replication::producers::Verdict;
 use klamm_replication::{OpenedLog, ProducerTable, TierStart};
 use klamm_types::{EpochStarts, HighWatermark, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-use crate::cut::cut;
 use crate::open::{Opening, open};
 use crate::tests::PARTITION;
-use crate::{Cut, Marks, append};
+use crate::truncation::truncate;
+use crate::{Marks, Truncation, append};
 
 pub const NAME: &str = "topic-0";
 pub const NOW: Timestamp = Timestamp(1000);
@@ -154,7 +154,7 @@ fn transactions_below_damage_stay_aborted() {
 
     let (mut log, opened) = restart(&disk, 4);
     assert_eq!(opened.damaged_from, Some(Offset(3)));
-    cut(&mut log, NAME, Cut::To(Offset(3)), NOW, |_| Ok(())).unwrap();
+    truncate(&mut log, NAME, Truncation::To(Offset(3)), NOW, |_| Ok(())).unwrap();
     assert_eq!(log.aborted(Offset(0)).run(Offset(1)).unwrap(), aborted);
 }
 
@@ -230,9 +230,9 @@ fn a_producer_reset_holds_after_a_restart_until_it_is_truncated() {
     let (mut log, opened) = restart(&disk, 5);
     assert_eq!(opened.producers, after, "from a newer snapshot");
 
-    let events = cut(&mut log, NAME, Cut::To(Offset(3)), NOW, |_| Ok(())).unwrap();
+    let events = truncate(&mut log, NAME, Truncation::To(Offset(3)), NOW, |_| Ok(())).unwrap();
     assert!(
-        matches!(&events[..], [klamm_replication::Event::Truncated(cut)] if *cut.producers == before),
+        matches!(&events[..], [klamm_replication::Event::Truncated(truncation)] if *truncation.producers == before),
         "{events:?}"
     );
 }
@@ -249,7 +249,10 @@ fn a_log_that_begins_at_the_tiered_end_knows_the_earlier_epochs_and_producers_af
     };
     let disk = SimDisk::new();
     let (mut log, _) = restart(&disk, 0);
-    cut(&mut log, NAME, Cut::RestartAtTier(Box::new(start)), NOW, |_| Ok(())).unwrap();
+    truncate(&mut log, NAME, Truncation::RestartAtTier(Box::new(start)), NOW, |_| {
+        Ok(())
+    })
+    .unwrap();
     drop(log);
     disk.crash(&mut |_| 0);
 

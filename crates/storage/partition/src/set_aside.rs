@@ -20,7 +20,7 @@ use klamm_replication::Replica;
 use klamm_types::{LeaderEpoch, Offset, PartitionId};
 
 use crate::directory::{self, DirectoryError, STRAY_SUFFIX, failed};
-use crate::{Cut, CutError, DataDir};
+use crate::{DataDir, Truncation, TruncationError};
 
 const SUFFIX: &str = "-aside";
 /// Marks a directory that is being written or discarded. The next start removes it.
@@ -140,16 +140,16 @@ fn parse_name(name: &str) -> Option<Entry> {
     })
 }
 
-/// Saves the records that `cut` would remove, if they may have been committed. Returns their directory.
+/// Saves the records that `truncation` would remove, if they may have been committed. Returns their directory.
 pub(crate) fn save(
     data: &DataDir,
     partition: &NamedPartition,
     log: &Log,
-    cut: &Cut,
+    truncation: &Truncation,
     protection: Protection,
-) -> Result<Option<PathBuf>, CutError> {
+) -> Result<Option<PathBuf>, TruncationError> {
     // A restart also removes the records below its offset, but the bucket has them, or the leader has deleted them.
-    let from = log.log_start_offset().max(cut.offset());
+    let from = log.log_start_offset().max(truncation.offset());
     if from > log.log_end_offset() || !protection.covers(log, from) {
         return Ok(None);
     }
@@ -175,10 +175,10 @@ pub(crate) fn save(
         data.remove_unfinished(&unfinished);
         write()
             .inspect_err(|_| data.remove_unfinished(&unfinished))
-            .map_err(CutError::SetAside)?;
+            .map_err(TruncationError::SetAside)?;
     }
     let synced = disk.sync_dir(&data.path).map_err(DiskError::at("syncing", &data.path));
-    synced.map(|()| Some(path)).map_err(CutError::SetAside)
+    synced.map(|()| Some(path)).map_err(TruncationError::SetAside)
 }
 
 pub(crate) fn remove_unfinished(disk: &dyn Disk, path: &Path) -> Result<(), DirectoryError> {

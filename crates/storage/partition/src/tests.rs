@@ -1,4 +1,4 @@
-//! Cuts that fail, and damage that shows only when the producer state is rebuilt.
+//! Truncations that fail, and damage that shows only when the producer state is rebuilt.
 
 use std::ops::Range;
 use std::path::Path;
@@ -13,9 +13,9 @@ use klamm_types::{
     BrokerEpoch, HighWatermark, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, TopicId, TopicPartition,
 };
 
-use crate::cut::cut;
 use crate::open::{Opening, open};
-use crate::{Cut, Marks, append};
+use crate::truncation::truncate;
+use crate::{Marks, Truncation, append};
 
 const NOW: Timestamp = Timestamp(1);
 pub const PARTITION: TopicPartition = TopicPartition {
@@ -60,29 +60,29 @@ fn three_batches(disk: &SimDisk) -> (Log, Replica) {
 }
 
 #[test]
-fn after_a_cut_that_failed_the_older_marks_stay() {
+fn after_a_truncation_that_failed_the_older_marks_stay() {
     let disk = SimDisk::new();
     let (mut log, replica) = three_batches(&disk);
     assert!(Marks::of(&replica, &log).is_some());
     disk.inject(Fault::next(Operation::SyncData, ".log", Effect::Io));
-    assert!(cut(&mut log, "t-0", Cut::To(Offset(2)), NOW, |_| Ok(())).is_err());
+    assert!(truncate(&mut log, "t-0", Truncation::To(Offset(2)), NOW, |_| Ok(())).is_err());
     assert_eq!(Marks::of(&replica, &log), None);
 }
 
 #[test]
-fn damage_that_a_cut_meets_is_told() {
+fn damage_that_a_truncation_meets_is_told() {
     let disk = SimDisk::new();
     let (mut log, _) = three_batches(&disk);
     let file = Path::new("/t-0/00000000000000000000.log");
     assert!(disk.flip_bit(file, 65, 3), "a record of the first batch");
     let mut lowered = None;
-    let events = cut(&mut log, "t-0", Cut::To(Offset(2)), NOW, |to| {
+    let events = truncate(&mut log, "t-0", Truncation::To(Offset(2)), NOW, |to| {
         lowered = Some(to);
         Ok(())
     });
     let events = events.unwrap();
     assert!(
-        matches!(&events[..], [Event::DamageFound { from: Offset(0) }, Event::Truncated(cut)] if cut.log_end == Offset(2)),
+        matches!(&events[..], [Event::DamageFound { from: Offset(0) }, Event::Truncated(truncation)] if truncation.log_end == Offset(2)),
         "{events:?}"
     );
     assert_eq!(lowered, Some(Offset(2)));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use klamm_client::admin::Admin;
 use klamm_client::{Client, ClientConfig};
-use klamm_verify::{Load, Run, Verdict, WhenCut};
+use klamm_verify::{Load, OnTruncation, Run, Verdict};
 
 use crate::ask::Asker;
 use crate::fault::{FOURTH_BROKER, Fault, Loss, Shape, Target};
@@ -167,9 +167,9 @@ fn load(fault: &Fault, testbed: &Testbed, topic: &str) -> Load {
     Load {
         security: testbed.security.clone(),
         configs: fault.configs.iter().chain([&two]).map(setting).collect(),
-        when_cut: match fault.loss {
-            Loss::Nothing => WhenCut::ReadOn,
-            Loss::BeyondChosen | Loss::Newest(_) => WhenCut::Tell,
+        on_truncation: match fault.loss {
+            Loss::Nothing => OnTruncation::ReadOn,
+            Loss::BeyondChosen | Loss::Newest(_) => OnTruncation::Tell,
         },
         group_members: if fault.with_group { 3 } else { 0 },
         rejoin_interval: fault.with_group.then_some(REJOIN),

@@ -34,7 +34,7 @@ use recorder::HistoryRecorder;
 /// What the readers do when the log was truncated. This is only correct behaviour of a cluster after an unclean
 /// election or a loss of power.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WhenCut {
+pub enum OnTruncation {
     /// Continue where the log was truncated, without an event. The judge then reports inconsistent offsets.
     ReadOn,
     /// Report it ([`Event::Cut`](crate::Event::Cut)) and continue where the log was truncated. The judge then reports
@@ -72,7 +72,7 @@ pub struct Load {
     /// Timeout of a single request.
     pub request_timeout: Duration,
     /// What the readers do when the log was truncated below what they have read.
-    pub when_cut: WhenCut,
+    pub on_truncation: OnTruncation,
     /// Whether records have keys, which a [`QueueRun`] consumes in order.
     pub key_order: bool,
     /// The first wait of a [`QueueRun`]'s exponential backoff.
@@ -99,7 +99,7 @@ impl Load {
             rejoin_interval: None,
             api_timeout: Duration::from_secs(60),
             request_timeout: Duration::from_secs(30),
-            when_cut: WhenCut::ReadOn,
+            on_truncation: OnTruncation::ReadOn,
             key_order: false,
             backoff: None,
         }

@@ -7,7 +7,7 @@ use klamm_types::PartitionId;
 use tokio::time::{Instant, sleep};
 
 use super::run::{Ends, Shared};
-use super::{WhenCut, WorkloadError};
+use super::{OnTruncation, WorkloadError};
 use crate::anomaly::Reader;
 use crate::history::Value;
 use crate::judge::Event;
@@ -28,11 +28,11 @@ pub(super) struct Task {
 
 impl Task {
     pub async fn run(mut self) -> Result<(), WorkloadError> {
-        let when_cut = self.shared.load.when_cut;
+        let on_truncation = self.shared.load.on_truncation;
         let mut consumer = self.client.consumer(ConsumerConfig {
-            offset_reset: match when_cut {
-                WhenCut::ReadOn => OffsetReset::Earliest,
-                WhenCut::Tell => OffsetReset::Error,
+            offset_reset: match on_truncation {
+                OnTruncation::ReadOn => OffsetReset::Earliest,
+                OnTruncation::Tell => OffsetReset::Error,
             },
             ..ConsumerConfig::default()
         });
@@ -44,7 +44,7 @@ impl Task {
         loop {
             let end = self.end();
             // The position can be beyond the end if the log was truncated and the reader does not know it yet.
-            let is_there = |end| next == end || (next > end && when_cut == WhenCut::ReadOn);
+            let is_there = |end| next == end || (next > end && on_truncation == OnTruncation::ReadOn);
             if end.is_some_and(is_there) {
                 return Ok(());
             }
@@ -69,7 +69,7 @@ impl Task {
                         self.shared.note(partition, Event::Read { reader, offset, value });
                     },
                     Err(ConsumeError::Truncated { partition: cut, divergence: Some(offset), .. })
-                        if when_cut == WhenCut::Tell =>
+                        if on_truncation == OnTruncation::Tell =>
                     {
                         next = offset.0;
                         self.shared.note(partition, Event::Cut { offset: next });

@@ -41,7 +41,7 @@ use crate::event::{
 use crate::follower::Follower;
 use crate::io_fault::IoFault;
 use crate::leader::{Leader, RefusedBatches, StepDown, refusal};
-use crate::log_state::{Cut, FlushNeed, LogState};
+use crate::log_state::{FlushNeed, LogState, Truncation};
 use crate::promises::Promises;
 use crate::throttle::{ThrottleGrant, ThrottleUse};
 use crate::view::{Durability, Limits, OpenedLog, PartitionView};
@@ -335,9 +335,9 @@ impl Replica {
             log_end,
             producers,
         } = truncated;
-        if let Some(cut) = self.log.truncated(local_start, log_end, *producers) {
+        if let Some(truncation) = self.log.truncated(local_start, log_end, *producers) {
             // Only truncation at or below the damage removes it.
-            let remains = |&from: &Offset| matches!(cut, Cut::To(_)) && log_end > from;
+            let remains = |&from: &Offset| matches!(truncation, Truncation::To(_)) && log_end > from;
             self.damaged_from = self.damaged_from.filter(remains);
             self.following(now, effects, Follower::truncated);
         }

@@ -10,7 +10,7 @@ use crate::effect::{Alarm, Effect, ReplaceReason, Role};
 use crate::event::Now;
 use crate::follower::Follower;
 use crate::leader::Leader;
-use crate::log_state::Cut;
+use crate::log_state::Truncation;
 use crate::producers::PRODUCERS_TOLD_MAX;
 
 /// How often damage and failed disks are reported until a metadata image shows the result.
@@ -158,7 +158,7 @@ impl Replica {
             let start = Offset::from(self.log.local_start);
             // A log that is damaged at or below its start cannot be truncated there, so it restarts empty.
             if from > start {
-                self.log.want_cut(Cut::To(from));
+                self.log.want_truncation(Truncation::To(from));
             } else {
                 let producers = self.log.producers.below(start, PRODUCERS_TOLD_MAX);
                 self.log.want_restart(start, producers);

@@ -10,7 +10,7 @@ use klamm_types::{EpochStart, LeaderEpoch, LocalStartOffset, LogStartOffset, Off
 
 use super::{Replica, RoleState};
 use crate::effect::{Alarm, Effect};
-use crate::log_state::Cut;
+use crate::log_state::Truncation;
 use crate::mirror::Access;
 use crate::producers::ProducerTable;
 use crate::tier::{Tier, TierState};
@@ -121,7 +121,7 @@ impl Replica {
             return None;
         };
         if contradicts {
-            self.cut_for_tier(&tier, &state, effects);
+            self.truncate_for_tier(&tier, &state, effects);
             self.tier_work.loaded = Some(state);
             return None;
         }
@@ -130,7 +130,7 @@ impl Replica {
     }
 
     /// Records that contradict the tier are truncated first, so that they are set aside.
-    fn cut_for_tier(&mut self, tier: &Tier, state: &TierState, effects: &mut Vec<Effect>) {
+    fn truncate_for_tier(&mut self, tier: &Tier, state: &TierState, effects: &mut Vec<Effect>) {
         let start = state.start(tier);
         let own = self.log.local_start.into()..self.log.accepted.min(tier.end);
         let Some(to) = self.log.epochs.first_difference(&start.epochs, own) else {
@@ -139,10 +139,10 @@ impl Replica {
         };
         let high_watermark = self.log.high_watermark;
         if to < high_watermark.into() {
-            effects.push(Effect::Raise(Alarm::CutBelowHighWatermark { to, high_watermark }));
+            effects.push(Effect::Raise(Alarm::TruncatedBelowHighWatermark { to, high_watermark }));
         }
         self.log.has_diverged = true;
-        self.log.want_cut(Cut::To(to));
+        self.log.want_truncation(Truncation::To(to));
     }
 
     fn load_tier_state(&mut self, end: Offset, effects: &mut Vec<Effect>) {

@@ -4,7 +4,7 @@
 //! ```text
 //!  callers ──► inbox ──► worker ────────► Replica::step ──► effects ──► log (append, at once)
 //!  streams ──►   ▲            │                                      ├──► flush threads
-//!                └────────────┴── completions ◄──────────────────────┼──► background threads (cold reads, cuts)
+//!                └────────────┴── completions ◄──────────────────────┼──► background threads (cold reads, truncations)
 //!                                                                    └──► replica streams, callers, controller
 //! ```
 //!

@@ -18,7 +18,7 @@ fn batches_are_read_as_they_were_appended() {
     let disk = SimDisk::new();
     let (mut log, recovery) = open(&disk);
     assert_eq!(recovery.log_end_offset, Offset(0));
-    assert_eq!((recovery.cut, recovery.damage), (None, None));
+    assert_eq!((recovery.torn_tail, recovery.damage), (None, None));
     let batches = [batch(0, 1, 3, 50), batch(3, 1, 1, 10), batch(4, 2, 5, 100)];
     let size = batches.iter().map(Batch::size).sum();
     let appended = log.append(&batches, NOW).unwrap();
@@ -275,7 +275,7 @@ fn truncation_cuts_whole_batches_segments_and_indexes() {
         drop(log);
         disk.crash(&mut |_| 0);
         let (mut log, recovery) = open_with(&disk, config(), unclean(0));
-        assert_eq!((recovery.cut, recovery.damage), (None, None), "cut at {cut}");
+        assert_eq!((recovery.torn_tail, recovery.damage), (None, None), "cut at {cut}");
         assert_eq!(read_all(&log, 0, 500), [kept, &[more]].concat());
         assert!(log.truncate_to(Offset(end.0 + 2)).is_err());
     }
@@ -364,7 +364,7 @@ fn the_real_disk_carries_a_log() {
 
     let (log, recovery) = open(unclean(33));
     assert_eq!(
-        (recovery.log_end_offset, recovery.cut, recovery.damage),
+        (recovery.log_end_offset, recovery.torn_tail, recovery.damage),
         (Offset(37), None, None)
     );
     let snapshot = recovery.producer_snapshot.unwrap();

@@ -150,7 +150,7 @@ fn only_the_newest_record_of_a_key_stays() {
     for hint in [clean(end), unclean(end), unclean(0)] {
         let disk = SimDisk::from_state(disk.state());
         let (log, recovery) = open_with(&disk, compacted_config(rules()), hint);
-        assert_eq!((recovery.cut, recovery.damage), (None, None));
+        assert_eq!((recovery.torn_tail, recovery.damage), (None, None));
         assert_eq!(recovery.rebuilt.indexes, [], "{hint:?}");
         assert_eq!(records(&log), seen);
     }

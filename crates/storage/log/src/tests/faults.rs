@@ -11,7 +11,7 @@ fn survive(disk: &SimDisk, batches: &[Batch]) {
     disk.crash(&mut |_| 0);
     let end = batches.last().unwrap().next_offset().0;
     let (log, recovery) = open_with(disk, config(), unclean(end));
-    assert_eq!((recovery.cut, recovery.damage), (None, None));
+    assert_eq!((recovery.torn_tail, recovery.damage), (None, None));
     assert_eq!(read_all(&log, 0, 10_000), batches);
 }
 
@@ -112,7 +112,7 @@ fn a_roll_that_finds_the_disk_full_can_be_tried_again() {
     disk.crash(&mut |_| 0);
     let (log, recovery) = open_with(&disk, config(), unclean(8));
     assert_eq!(
-        (recovery.cut, recovery.damage, recovery.rebuilt.indexes),
+        (recovery.torn_tail, recovery.damage, recovery.rebuilt.indexes),
         (None, None, vec![])
     );
     assert_eq!(read_all(&log, 0, 1000), batches);
@@ -208,7 +208,7 @@ fn what_a_start_finds_above_the_recovery_point_is_written_again_before_it_counts
         disk.kill();
 
         let (mut log, recovery) = open_with(&disk, config(), unclean(point));
-        assert_eq!((recovery.cut, recovery.damage), (None, None));
+        assert_eq!((recovery.torn_tail, recovery.damage), (None, None));
         assert_eq!(log.flushed_offset(), Offset(point));
         assert!(log.flush().unwrap() > 0);
         assert_eq!(log.flushed_offset(), Offset(12));

@@ -7,7 +7,7 @@ use klamm_types::{LeaderEpoch, Offset};
 
 use super::*;
 use crate::disk::read_small;
-use crate::{Cut, Damage, DamageKind, Disk, Failure, Log, OpenMode, Rebuilt, SimDisk};
+use crate::{Damage, DamageKind, Disk, Failure, Log, OpenMode, Rebuilt, SimDisk, TornTail};
 
 /// A log of 20 batches in several segments. Everything is flushed, and the process has died.
 fn flushed_log() -> (SimDisk, Vec<Batch>) {
@@ -58,7 +58,7 @@ fn an_unclean_stop_without_losses_finds_everything() {
         let disk = SimDisk::from_state(disk.state());
         let (log, recovery) = open_with(&disk, config(), unclean(point));
         assert_eq!(
-            (recovery.cut, recovery.damage, recovery.rebuilt),
+            (recovery.torn_tail, recovery.damage, recovery.rebuilt),
             (None, None, Rebuilt::default())
         );
         assert_eq!(
@@ -83,8 +83,10 @@ fn a_torn_tail_is_cut_at_every_byte() {
         let (log, recovery) = open_with(&disk, config(), unclean(15));
         assert_eq!(recovery.damage, None);
         let torn = length % one;
-        let cut = recovery.cut.map(|Cut { from, bytes, .. }| (from.0 as usize, bytes));
-        assert_eq!(cut, (torn > 0).then_some((kept, torn)), "length {length}");
+        let torn_tail = recovery
+            .torn_tail
+            .map(|TornTail { from, bytes, .. }| (from.0 as usize, bytes));
+        assert_eq!(torn_tail, (torn > 0).then_some((kept, torn)), "length {length}");
         assert_eq!(disk.file_size(&last_log()), Some(length - torn));
         goes_on(log, &batches[..kept]);
     }
@@ -99,7 +101,7 @@ fn a_cut_is_durable_before_the_first_append() {
     append_some(&mut log, 3, 1, 10);
     disk.crash(&mut |_| 0);
     let (log, recovery) = open_with(&disk, config(), unclean(15));
-    assert_eq!(recovery.cut, None);
+    assert_eq!(recovery.torn_tail, None);
     goes_on(log, &batches[..16]);
 }
 
@@ -109,16 +111,16 @@ fn zeroed_pages_above_the_recovery_point_are_cut() {
     let position = size(&batches[15..17]);
     assert!(disk.zero(&last_log(), position + 100, 150));
     let (log, recovery) = open_with(&disk, config(), unclean(16));
-    let cut = recovery.cut.unwrap();
-    assert_eq!((cut.from, cut.bytes), (Offset(17), size(&batches[17..])));
-    assert!(matches!(cut.cause, DamageKind::Batch(BatchError::BadCrc { .. })));
+    let torn_tail = recovery.torn_tail.unwrap();
+    assert_eq!((torn_tail.from, torn_tail.bytes), (Offset(17), size(&batches[17..])));
+    assert!(matches!(torn_tail.cause, DamageKind::Batch(BatchError::BadCrc { .. })));
     goes_on(log, &batches[..17]);
 
     // A file that was extended but not written.
     let (disk, batches) = flushed_log();
     set_size(&disk, &last_log(), size(&batches[15..]) + 5000);
     let (log, recovery) = open_with(&disk, config(), unclean(20));
-    assert_eq!(recovery.cut.unwrap().bytes, 5000);
+    assert_eq!(recovery.torn_tail.unwrap().bytes, 5000);
     goes_on(log, &batches);
 }
 
@@ -135,7 +137,7 @@ fn a_flipped_bit_is_cut_above_and_reported_below_the_recovery_point() {
 
         let (log, recovery) = open_with(&above, config(), unclean(17));
         assert!(recovery.damage.is_none());
-        let end = recovery.cut.unwrap().from;
+        let end = recovery.torn_tail.unwrap().from;
         let epoch_rose = (12..16).contains(&at) && end == Offset(18);
         assert!(end == Offset(17) || epoch_rose, "byte {at}");
         if end == Offset(17) {
@@ -144,7 +146,7 @@ fn a_flipped_bit_is_cut_above_and_reported_below_the_recovery_point() {
 
         let (mut log, recovery) = open_with(&below, config(), unclean(20));
         let damage = recovery.damage.unwrap();
-        assert_eq!((damage.segment, recovery.cut), (Offset(LAST_BASE), None));
+        assert_eq!((damage.segment, recovery.torn_tail), (Offset(LAST_BASE), None));
         let end = Offset(17);
         assert_eq!(damage.offset, end);
         // Nothing is truncated, everything below the damage can be read, and appends are refused.
@@ -187,7 +189,7 @@ fn a_gap_between_segments_is_damage_below_and_a_cut_above_the_recovery_point() {
         found: Offset(12),
     };
     assert_eq!(
-        recovery.cut.map(|cut| (cut.from, cut.cause)),
+        recovery.torn_tail.map(|torn_tail| (torn_tail.from, torn_tail.cause)),
         Some((Offset(9), gap.clone()))
     );
     goes_on(log, &batches[..9]);
@@ -219,7 +221,7 @@ fn falling_epochs_end_the_log() {
         found: LeaderEpoch(1),
     };
     assert_eq!(
-        recovery.cut.map(|cut| (cut.from, cut.cause)),
+        recovery.torn_tail.map(|torn_tail| (torn_tail.from, torn_tail.cause)),
         Some((Offset(2), falling.clone()))
     );
     let (_, recovery) = open_with(&SimDisk::from_state(state), config(), unclean(3));
@@ -340,7 +342,7 @@ fn a_clean_stop_is_opened_without_reading_it_through() {
     // A snapshot may not survive a power cut; everything else does.
     let (log, recovery) = open_with(&disk, config(), clean(20));
     assert_eq!(
-        (recovery.cut, recovery.damage, recovery.rebuilt),
+        (recovery.torn_tail, recovery.damage, recovery.rebuilt),
         (None, None, Rebuilt::default())
     );
     assert_eq!(

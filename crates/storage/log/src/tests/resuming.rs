@@ -46,7 +46,7 @@ fn neither_recovery_nor_a_later_truncation_reads_below_the_point() {
         let disk = SimDisk::new();
         let (_, batches) = stored(&disk);
         let (mut log, recovery) = restart_with_flipped_bit(&disk, recovery_point);
-        assert_eq!((recovery.damage, recovery.cut), (None, None));
+        assert_eq!((recovery.damage, recovery.torn_tail), (None, None));
         assert_eq!(recovery.producer_snapshot.unwrap().bytes, "producers");
         assert_eq!(recovery.replay.begins_at(), Offset(BELOW));
         assert_eq!(log.epochs(), epochs_of(&batches));

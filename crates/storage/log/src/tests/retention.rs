@@ -139,7 +139,11 @@ fn an_interrupted_deletion_leaves_no_gap() {
             (seed >> 33) % count
         });
         let (log, recovery) = open_with(&disk, kept_for(100), unclean(20));
-        assert_eq!((recovery.cut, recovery.damage), (None, None), "operation {operation}");
+        assert_eq!(
+            (recovery.torn_tail, recovery.damage),
+            (None, None),
+            "operation {operation}"
+        );
         assert_eq!((log.log_end_offset(), log.log_start_offset().0 % 3), (Offset(20), 0));
         if done {
             assert_eq!(log.log_start_offset(), Offset(18));

@@ -52,13 +52,13 @@ impl Stage {
         self
     }
 
-    fn cut(&mut self, cut: Cut, protection: Protection) -> Result<(), CutError> {
+    fn truncate(&mut self, truncation: Truncation, protection: Protection) -> Result<(), TruncationError> {
         let partition = NamedPartition {
             id: PARTITION,
             name: "a.b-0".into(),
         };
         self.data
-            .cut(&partition, &mut self.log, cut, protection, Timestamp(1))
+            .truncate(&partition, &mut self.log, truncation, protection, Timestamp(1))
             .map(drop)
     }
 
@@ -81,11 +81,11 @@ impl Stage {
 
 #[test]
 fn only_records_that_may_have_been_committed_are_saved() {
-    let restart = |at| Cut::RestartAt(Offset(at), ProducerTable::new(Offset(at)));
-    for (cut, high_watermark, clean_since, expected) in [
-        (Cut::To(Offset(2)), 3, 1, 2..6),
-        (Cut::To(Offset(2)), 2, 1, 0..0),
-        (Cut::To(Offset(3)), 0, 2, 3..6),
+    let restart = |at| Truncation::RestartAt(Offset(at), ProducerTable::new(Offset(at)));
+    for (truncation, high_watermark, clean_since, expected) in [
+        (Truncation::To(Offset(2)), 3, 1, 2..6),
+        (Truncation::To(Offset(2)), 2, 1, 0..0),
+        (Truncation::To(Offset(3)), 0, 2, 3..6),
         (restart(0), 6, 1, 1..6),
         (restart(4), 6, 1, 4..6),
         (restart(6), 6, 2, 0..0),
@@ -98,8 +98,8 @@ fn only_records_that_may_have_been_committed_are_saved() {
             clean_since: LeaderEpoch(clean_since),
             ..ALL
         };
-        let case = format!("{cut:?} {protection:?}");
-        stage.cut(cut, protection).unwrap();
+        let case = format!("{truncation:?} {protection:?}");
+        stage.truncate(truncation, protection).unwrap();
         assert_eq!(stage.saved(), Vec::from_iter(expected), "{case}");
     }
 }
@@ -110,12 +110,12 @@ fn a_power_cut_at_any_step_leaves_the_records_in_the_log_or_set_aside() {
         let disk = SimDisk::new();
         let mut stage = Stage::simulated(&disk).filled();
         disk.inject(Fault::power_cut_after(step / 2));
-        let is_done = stage.cut(Cut::To(Offset(2)), ALL).is_ok();
+        let is_done = stage.truncate(Truncation::To(Offset(2)), ALL).is_ok();
         disk.take_faults();
         disk.crash(&mut |choices| choices.saturating_sub(1) * (step % 2));
         let mut stage = Stage::simulated(&disk);
         if stage.log.log_end_offset() == Offset(6) {
-            stage.cut(Cut::To(Offset(2)), ALL).unwrap();
+            stage.truncate(Truncation::To(Offset(2)), ALL).unwrap();
         }
         assert_eq!(stage.saved(), [2, 3, 4, 5], "step {step}");
         if is_done {
@@ -131,10 +131,10 @@ fn a_full_disk_postpones_the_truncation() {
     let mut stage = Stage::simulated(&disk).filled();
     let before = disk.list(Path::new("/")).unwrap();
     let free_bytes_min = disk.space(Path::new("/")).unwrap().available - 100;
-    let refused = stage.cut(Cut::To(Offset(2)), Protection { free_bytes_min, ..ALL });
+    let refused = stage.truncate(Truncation::To(Offset(2)), Protection { free_bytes_min, ..ALL });
     assert!(refused.unwrap_err().is_postponed());
     assert_eq!(disk.list(Path::new("/")).unwrap(), before);
-    stage.cut(Cut::To(Offset(2)), ALL).unwrap();
+    stage.truncate(Truncation::To(Offset(2)), ALL).unwrap();
     assert_eq!(stage.saved(), [2, 3, 4, 5]);
 }
 
@@ -149,7 +149,7 @@ fn the_batches_behind_damage_are_kept_until_they_are_discarded() {
     std::fs::write(&segment, bytes).unwrap();
     let mut stage = Stage::open(Arc::new(RealDisk), path, Some(Offset(3)));
     assert_eq!(stage.log.log_end_offset(), Offset(1));
-    stage.cut(Cut::To(Offset(1)), ALL).unwrap();
+    stage.truncate(Truncation::To(Offset(1)), ALL).unwrap();
     assert_eq!(stage.saved(), [2, 3, 4, 5]);
     let entry = list(&RealDisk, path).unwrap().remove(0);
     assert_eq!((entry.kind, &*entry.topic), (Kind::Truncated, "a.b"));

@@ -36,7 +36,7 @@ pub enum CompactionStep {
     /// The worker handles its other commands, and then continues with the remaining segments.
     Partly(CompactedTo),
     Done(CompactionOutcome),
-    /// The log was cut meanwhile, or the broker is stopping.
+    /// The log was truncated meanwhile, or the broker is stopping.
     Cancelled,
     Failed,
 }

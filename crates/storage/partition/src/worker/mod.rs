@@ -13,4 +13,4 @@ pub use compaction::{Compaction, CompactionStep, store_recopy_offset};
 pub use compaction_holds::CompactionHolds;
 pub use fetches::{Caller, Fetch, FetchPart, FetchTerms, ResponseMemory, WaitingFetches};
 pub use fetching::{AfterColdRead, ColdPart, FetchHost, continue_fetch, read_cold};
-pub use slot::{Cuts, LogJob, Waiting};
+pub use slot::{LogJob, Truncations, Waiting};

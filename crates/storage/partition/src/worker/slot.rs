@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use klamm_replication::Event;
 use klamm_types::chain;
 
-use crate::{Cut, CutError, fault_of};
+use crate::{Truncation, TruncationError, fault_of};
 
 /// The commands that have arrived while a log is away.
 pub type Waiting<C> = VecDeque<C>;
@@ -14,24 +14,24 @@ pub type Waiting<C> = VecDeque<C>;
 /// Work for which a background thread needs the log.
 #[derive(Debug)]
 pub enum LogJob {
-    Cut(Cut),
+    Truncation(Truncation),
     Reopen,
 }
 
 /// The jobs that a replica's core has asked for.
 #[derive(Debug, Default)]
-pub struct Cuts {
-    asked: Option<Cut>,
-    /// A cut that is running, or that waits for the disk space to set its records aside.
-    started: Option<Cut>,
+pub struct Truncations {
+    asked: Option<Truncation>,
+    /// A truncation that is running, or that waits for the disk space to set its records aside.
+    started: Option<Truncation>,
     must_reopen: bool,
 }
 
-impl Cuts {
+impl Truncations {
     /// Notes a job. The other effects of the same step still need the log.
     pub fn ask(&mut self, job: LogJob) {
         match job {
-            LogJob::Cut(cut) => self.asked = Some(cut),
+            LogJob::Truncation(truncation) => self.asked = Some(truncation),
             LogJob::Reopen => self.must_reopen = true,
         }
     }
@@ -43,26 +43,26 @@ impl Cuts {
             return Some(LogJob::Reopen);
         }
         self.started = Some(self.asked.take()?);
-        self.started.clone().map(LogJob::Cut)
+        self.started.clone().map(LogJob::Truncation)
     }
 
-    /// The cut that has started, but is not complete.
-    pub fn unfinished(&self) -> Option<&Cut> {
+    /// The truncation that has started, but is not complete.
+    pub fn unfinished(&self) -> Option<&Truncation> {
         self.started.as_ref()
     }
 
     /// Puts the events of a finished job ahead of the commands that have waited for the log.
     ///
     /// # Errors
-    /// The cut is postponed, and the caller MUST try it again later. The core keeps waiting for the cut, so the replica
+    /// The truncation is postponed, and the caller MUST try it again later. The core keeps waiting for the truncation, so the replica
     /// neither appends nor takes a new role.
     pub fn finish<C>(
         &mut self,
         name: &str,
-        outcome: Result<Vec<Event>, CutError>,
+        outcome: Result<Vec<Event>, TruncationError>,
         waiting: &mut Waiting<C>,
         command: impl Fn(Event) -> C,
-    ) -> Result<(), CutError> {
+    ) -> Result<(), TruncationError> {
         let events = match outcome {
             Ok(events) => events,
             Err(error) if error.is_postponed() => return Err(error),

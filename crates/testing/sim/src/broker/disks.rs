@@ -5,7 +5,7 @@ use std::fmt;
 use klamm_invariants::core_orderings;
 use klamm_log::{AppendError, Log, LogConfig, Read, ReadError};
 use klamm_partition::set_aside::Protection;
-use klamm_partition::{Cut, CutError, Marks, fault_of};
+use klamm_partition::{Marks, Truncation, TruncationError, fault_of};
 use klamm_record::{AbortedTransaction, Batch, CheckRules};
 use klamm_replication::{AppendId, Event, Role};
 use klamm_types::{LogStartOffset, Offset};
@@ -57,30 +57,34 @@ impl World {
         }
     }
 
-    pub(super) fn cut(&mut self, here: &mut Here<'_>, cut: Cut) -> Result<Vec<Event>, CutError> {
+    pub(super) fn truncate(
+        &mut self,
+        here: &mut Here<'_>,
+        truncation: Truncation,
+    ) -> Result<Vec<Event>, TruncationError> {
         let (replica_id, wall) = (here.replica_id(), self.wall(here.broker));
         let clean_since = self.brokers[here.broker].image.clean_since(here.own.named.id);
         let protection = Protection::of(&here.own.replica, clean_since, 0);
         let (data, old_end) = (&here.own.data, here.own.log.log_end_offset());
-        let events = data.cut(&here.own.named, &mut here.own.log, cut.clone(), protection, wall);
-        if events.as_ref().is_err_and(CutError::is_postponed) {
+        let events = data.truncate(&here.own.named, &mut here.own.log, truncation.clone(), protection, wall);
+        if events.as_ref().is_err_and(TruncationError::is_postponed) {
             return events;
         }
-        self.counts.truncations += u64::from(cut.offset() < old_end);
-        let kept = match cut {
-            Cut::To(to) => to,
-            Cut::RestartAt(at, _) => {
+        self.counts.truncations += u64::from(truncation.offset() < old_end);
+        let kept = match truncation {
+            Truncation::To(to) => to,
+            Truncation::RestartAt(at, _) => {
                 self.counts.overtaken_followers += u64::from(at > old_end);
                 Offset(0)
             }
-            Cut::RestartAtTier(_) => {
+            Truncation::RestartAtTier(_) => {
                 self.counts.tier_restarts += 1;
                 let leader = here.own.view.as_ref().and_then(|view| view.leader);
                 self.counts.overruled_leaders += u64::from(leader == Some(self.brokers[here.broker].node));
                 Offset(0)
             }
         };
-        if !matches!(cut, Cut::To(_)) {
+        if !matches!(truncation, Truncation::To(_)) {
             // The log is replaced, and its new first batch may begin below the old log start.
             self.files(replica_id).expired_below = Offset(0);
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use klamm_hosting::{NamedPartition, Order, Roster, Throttles};
 use klamm_log::Log;
-use klamm_partition::worker::{Backlog, Compaction, CompactionHolds, Cuts, Turns, Waiting, WaitingFetches};
+use klamm_partition::worker::{Backlog, Compaction, CompactionHolds, Truncations, Turns, Waiting, WaitingFetches};
 use klamm_partition::{DataDir, Opened, Reader, RecoveredReplica};
 use klamm_replication::{
     AlterAttempt, Event, Judge, Limits, Looks, OpenedLog, PartitionView, Replica, RequestId, SubscriptionNumber,
@@ -108,7 +108,7 @@ pub struct Host {
     pub grant_at: Option<Time>,
     /// The partitions whose directories are being renamed, each with the orders that wait for that, and their disks.
     pub renaming: BTreeMap<usize, Vec<(usize, Order)>>,
-    /// The partitions whose logs are being created, cut or recovered, or stand still at the end of a move.
+    /// The partitions whose logs are being created, truncated or recovered, or stand still at the end of a move.
     pub waiting: BTreeMap<usize, Waiting<Command>>,
     pub turns: Turns,
     pub fetches: WaitingFetches<Fetcher>,
@@ -133,7 +133,7 @@ pub struct Hosted {
     pub log: Log,
     /// The newest epoch in which this replica has led, or in which a leader has accepted its log.
     pub log_epoch: LeaderEpoch,
-    pub cuts: Cuts,
+    pub truncations: Truncations,
     pub backlog: Backlog<Event>,
     pub stores_log_start: bool,
     pub moving: Option<Box<Moving>>,
@@ -247,7 +247,7 @@ impl Hosted {
             data,
             log,
             log_epoch: LeaderEpoch::NONE,
-            cuts: Cuts::default(),
+            truncations: Truncations::default(),
             stores_log_start: false,
             moving: None,
             stands_still: false,

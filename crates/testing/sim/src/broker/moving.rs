@@ -119,7 +119,7 @@ impl World {
             free_bytes: if broker.is_full { 0 } else { u64::MAX },
             bytes_per_second: Some(rate.map_or(RATE_MAX, |rate| rate.min(RATE_MAX))),
             is_quiet: own.compaction != Compaction::UnderWay
-                && own.cuts.unfinished().is_none()
+                && own.truncations.unfinished().is_none()
                 && !own.stores_log_start,
         })
     }

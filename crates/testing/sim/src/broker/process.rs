@@ -111,7 +111,7 @@ impl World {
             AtReplica::LogStartDone(_, log_start) => self.log_start_done(here, log_start),
             AtReplica::Compact(_, job) => self.run_compaction(here, *job),
             AtReplica::Compacted(_, result) => self.finish_compaction(here, *result),
-            AtReplica::RetryCut => self.retry_cut(here),
+            AtReplica::RetryTruncation => self.retry_truncation(here),
             AtReplica::Retain => self.retain(here),
             AtReplica::ReadDone(wish) => {
                 let event = self.push(here, *wish);
@@ -161,7 +161,7 @@ impl World {
     fn tick(&mut self, here: &mut Here<'_>) {
         if here.own.tick_at.is_some_and(|at| at <= self.now) {
             here.own.tick_at = None;
-            // The step after a cut sets the deadline again.
+            // The step after a truncation sets the deadline again.
             if here.has_log() {
                 self.feed(here, Event::Tick);
             }

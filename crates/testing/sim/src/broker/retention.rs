@@ -45,7 +45,7 @@ impl World {
 
     /// Deletes expired segments, and those below the log start.
     pub fn retain(&mut self, here: &mut Here<'_>) {
-        if !here.has_log() || here.own.cuts.unfinished().is_some() {
+        if !here.has_log() || here.own.truncations.unfinished().is_some() {
             return;
         }
         let (replica_id, own) = (here.replica_id(), &mut *here.own);

@@ -94,7 +94,7 @@ impl World {
         }
     }
 
-    /// How long a read waits for the disk. Retention, compaction and cuts go on meanwhile.
+    /// How long a read waits for the disk. Retention, compaction and truncations go on meanwhile.
     pub fn cold_read_delay(&mut self) -> Time {
         self.counts.cold_reads += 1;
         self.storage_rng.delay(2 * MS, 30 * MS)

@@ -3,7 +3,7 @@
 use klamm_invariants::core_orderings;
 use klamm_log::{DiskError, Log, ResumeKind, UnflushedMark};
 use klamm_partition::worker::LogJob;
-use klamm_partition::{Cut, Shell, advance_log_start, fault_of, without_room};
+use klamm_partition::{Shell, Truncation, advance_log_start, fault_of, without_room};
 use klamm_replication::{Alarm, Effect, Event, Now, ProduceError, Produced, RequestId};
 
 use super::hosted::{Asked, Here};
@@ -97,9 +97,15 @@ impl World {
             Effect::Throttle(throttle, message) => self.use_throttle(here, throttle, message),
             Effect::SetUnflushedMark => return Some(set_mark(&here.own.log).unwrap_or_else(mark_failed)),
             Effect::RemoveUnflushedMark => return Some(remove_mark(&here.own.log).unwrap_or_else(mark_failed)),
-            Effect::Truncate { to } => here.own.cuts.ask(LogJob::Cut(Cut::To(to))),
-            Effect::RestartLog { at, producers } => here.own.cuts.ask(LogJob::Cut(Cut::RestartAt(at, producers))),
-            Effect::RestartAtTier(start) => here.own.cuts.ask(LogJob::Cut(Cut::RestartAtTier(start))),
+            Effect::Truncate { to } => here.own.truncations.ask(LogJob::Truncation(Truncation::To(to))),
+            Effect::RestartLog { at, producers } => here
+                .own
+                .truncations
+                .ask(LogJob::Truncation(Truncation::RestartAt(at, producers))),
+            Effect::RestartAtTier(start) => here
+                .own
+                .truncations
+                .ask(LogJob::Truncation(Truncation::RestartAtTier(start))),
             Effect::LoadTierState => self.load_tier_state(here),
             Effect::AdvanceLogStart { to } => {
                 if self.plan.setup.mirroring {
@@ -137,7 +143,7 @@ impl World {
             Effect::ReportDamage { .. } => self.report_damage(here),
             Effect::ReportDiskFailure(fault) => self.report_stop(here.replica_id(), here.host.broker_epoch, fault),
             Effect::ReportLog(report) => self.report_log(here, report),
-            Effect::Reopen => here.own.cuts.ask(LogJob::Reopen),
+            Effect::Reopen => here.own.truncations.ask(LogJob::Reopen),
             Effect::RoleChanged { role } => {
                 self.checks().role_changed(here, role);
                 self.coordinate(here, role);

@@ -67,7 +67,7 @@ impl World {
     pub(super) fn after_step(&mut self, here: &mut Here<'_>) {
         here.host.turns.offer(&here.own.replica, &mut here.own.backlog);
         self.wake_worker(here.broker, here.host);
-        if let Some(job) = here.own.cuts.start() {
+        if let Some(job) = here.own.truncations.start() {
             self.lend_log(here, job);
         }
     }
@@ -88,24 +88,24 @@ impl World {
             return;
         };
         let outcome = match job {
-            LogJob::Cut(cut) => self.cut(here, cut),
+            LogJob::Truncation(truncation) => self.truncate(here, truncation),
             LogJob::Reopen => Ok(vec![self.reopen(here)]),
         };
         let waiting = here.host.waiting.entry(here.partition).or_default();
         if here
             .own
-            .cuts
+            .truncations
             .finish(&here.own.named.name, outcome, waiting, Command::event)
             .is_err()
         {
-            self.tell_replica(here.replica_id(), self.now + 100 * MS, AtReplica::RetryCut);
+            self.tell_replica(here.replica_id(), self.now + 100 * MS, AtReplica::RetryTruncation);
         }
         self.resume_commands(replica_id, process);
     }
 
-    pub(super) fn retry_cut(&mut self, here: &mut Here<'_>) {
-        if let Some(cut) = here.own.cuts.unfinished().filter(|_| here.has_log()).cloned() {
-            self.lend_log(here, LogJob::Cut(cut));
+    pub(super) fn retry_truncation(&mut self, here: &mut Here<'_>) {
+        if let Some(truncation) = here.own.truncations.unfinished().filter(|_| here.has_log()).cloned() {
+            self.lend_log(here, LogJob::Truncation(truncation));
         }
     }
 

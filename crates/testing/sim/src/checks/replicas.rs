@@ -56,7 +56,7 @@ impl Checks<'_> {
             Alarm::FollowerLostData { high_watermark, .. }
                 if self.ledgers[here.partition].front.deletable() >= high_watermark.into() => {}
             Alarm::FollowerLostData { .. }
-            | Alarm::CutBelowHighWatermark { .. }
+            | Alarm::TruncatedBelowHighWatermark { .. }
             | Alarm::FollowerAheadOfMetadata { .. } => {
                 self.hold(Err(no_false_alarm(format!("{} raises {alarm:?}", here.replica_id()))));
             }

@@ -301,7 +301,7 @@ pub enum AtReplica {
     LogStartDone(Moment, LogStartOffset),
     Compact(Moment, Box<CompactionJob>),
     Compacted(Moment, Box<Result<CompactedTo, ReadError>>),
-    RetryCut,
+    RetryTruncation,
     ReadDone(Box<Push>),
     /// Retention checks the log.
     Retain,

@@ -113,7 +113,7 @@ fn written_records_are_acknowledged_apart_only_if_they_count() {
 }
 
 #[test]
-fn diverging_logs_are_cut_in_rounds_before_anything_is_appended() {
+fn diverging_logs_are_truncated_in_rounds_before_anything_is_appended() {
     let epochs = [(1, 0), (3, 10), (6, 20)].map(|(epoch, start)| (LeaderEpoch(epoch), Offset(start)));
     let mut stage = Stage::open(OpenedLog {
         log_end: Offset(30),
@@ -145,7 +145,7 @@ fn diverging_logs_are_cut_in_rounds_before_anything_is_appended() {
 }
 
 #[test]
-fn a_cut_waits_for_the_flush_under_way() {
+fn a_truncation_waits_for_the_flush_under_way() {
     let (mut stage, number) = streaming();
     stage.step(Event::ReplicaBatches(message(number, 10, vec![batch(10, 2, 5)], 6)));
     stage.written(1);
@@ -166,7 +166,7 @@ fn cutting_what_was_committed_raises_an_alarm() {
     let (mut stage, _) = streaming();
     let (number, ..) = subscribed(&stage.follow(2, 6));
     let effects = stage.step(answered_in(6, number, diverged(1, 3)));
-    let alarm = Alarm::CutBelowHighWatermark {
+    let alarm = Alarm::TruncatedBelowHighWatermark {
         to: Offset(3),
         high_watermark: HighWatermark(6),
     };
@@ -180,7 +180,7 @@ fn a_log_that_begins_behind_the_divergence_begins_anew() {
     let mut stage = of_one_epoch((3, 17), 17, 20);
     let (number, ..) = subscribed(&stage.follow(2, 6));
     let effects = stage.step(answered_in(6, number, diverged(3, 14)));
-    let alarm = Alarm::CutBelowHighWatermark {
+    let alarm = Alarm::TruncatedBelowHighWatermark {
         to: Offset(14),
         high_watermark: HighWatermark(17),
     };

@@ -232,7 +232,7 @@ proptest! {
         stage.replica.limits = Limits { credit_bytes: 300, unflushed_bytes_max: 150, push_bytes_max: 100, ..Limits::default() };
         for (index, (seed, luck)) in seeds.into_iter().enumerate() {
             let before = stage.replica.high_watermark();
-            let mut cut = false;
+            let mut was_truncated = false;
             let event = event(&mut stage, seed);
             let mut effects = stage.step(event);
             if luck % 3 == 0 {
@@ -253,10 +253,10 @@ proptest! {
             }
             prop_assert!(stage.replica.last_stable_offset() <= stage.replica.high_watermark().into());
             for _ in 0..6 {
-                cut |= effects.iter().any(|effect| matches!(effect, Effect::Truncate { .. } | Effect::RestartLog { .. }));
+                was_truncated |= effects.iter().any(|effect| matches!(effect, Effect::Truncate { .. } | Effect::RestartLog { .. }));
                 effects = answer_effects(&mut stage, effects, luck);
             }
-            prop_assert!(cut || stage.replica.high_watermark() >= before);
+            prop_assert!(was_truncated || stage.replica.high_watermark() >= before);
         }
     }
 }

@@ -122,7 +122,7 @@ pub(crate) fn producers(
     ctx: &Context,
     partition: TopicPartition,
 ) -> Result<Vec<ActiveProducer>, PartitionError> {
-    let Some(Slot::Ready(hosted, _) | Slot::Cutting(hosted, _)) = slots.get(&partition) else {
+    let Some(Slot::Ready(hosted, _) | Slot::Truncating(hosted, _)) = slots.get(&partition) else {
         return Err(ctx.shared.hosting.not_hosted(partition));
     };
     let known = hosted.replica.producers().iter().map(|(id, entry)| ActiveProducer {
@@ -179,7 +179,7 @@ pub(crate) fn epoch_end(slots: &Slots, ctx: &Context, command: EpochEndCommand) 
 pub(crate) fn statuses(slots: &Slots) -> Vec<PartitionStatus> {
     let status = |slot: &Slot| match slot {
         Slot::Ready(hosted, log) => Some(hosted.status(Some(log))),
-        Slot::Cutting(hosted, _) => Some(hosted.status(None)),
+        Slot::Truncating(hosted, _) => Some(hosted.status(None)),
         Slot::Opening(_) => None,
     };
     let mut statuses = Vec::with_capacity(slots.len());

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use klamm_hosting::{Disposal, NamedPartition, Placement};
 use klamm_log::{CompactedTo, Journal, Log, LogConfig, ReadError};
-use klamm_partition::{CutError, DiskResult, Opened, ReadFailure, Records};
+use klamm_partition::{DiskResult, Opened, ReadFailure, Records, TruncationError};
 use klamm_record::Batch;
 use klamm_replication::effect::Push;
 use klamm_replication::{Acks, Event, MirrorAction, MirrorPosition, Origin, PartitionView, RequestId};
@@ -73,7 +73,7 @@ pub(crate) enum Command {
     ContinueMove(TopicPartition),
     /// Take over a replica that has moved to this worker's data directory.
     Arrive(TopicPartition),
-    /// A background thread has finished cutting a log and gives it back.
+    /// A background thread has finished truncating a log and gives it back.
     LogReturned(Box<LogReturned>),
     /// Events from replica streams, and answers to the partitions' requests.
     Events(Box<Events>),
@@ -117,8 +117,8 @@ pub(crate) enum Command {
     /// Look for expired segments, in all partitions or in one.
     RetainAll,
     Retain(TopicPartition),
-    /// Tries a cut again that lacked disk space.
-    RetryCut(TopicPartition),
+    /// Tries a truncation again that lacked disk space.
+    RetryTruncation(TopicPartition),
     /// Tries again to open a log that could not be opened.
     HostAgain(TopicPartition),
     /// Look for logs that are worth a compaction.
@@ -175,7 +175,7 @@ pub(crate) struct LogReturned {
     pub partition: TopicPartition,
     pub log: Log,
     /// What the core is told.
-    pub outcome: Result<Vec<Event>, CutError>,
+    pub outcome: Result<Vec<Event>, TruncationError>,
 }
 
 pub(crate) struct Events {

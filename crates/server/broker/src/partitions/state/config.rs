@@ -59,7 +59,7 @@ pub struct PartitionsConfig {
     pub catch_up_bytes_per_second: u64,
     /// How fast compaction may read; 0: no limit.
     pub compaction_bytes_per_second: u64,
-    /// Threads for cold reads, recovery, cuts and retention.
+    /// Threads for cold reads, recovery, truncations and retention.
     pub background_threads: usize,
     /// The most bytes of produced batches that may wait in front of one worker.
     pub inbox_bytes_max: usize,

@@ -1,6 +1,6 @@
 //! One hosted partition on its worker: the replication core, and the state of the core's open requests.
 //!
-//! The log is kept beside it, not in it: while a background thread opens or cuts the log, the partition's commands
+//! The log is kept beside it, not in it: while a background thread opens or truncates the log, the partition's commands
 //! wait, and the types show that there is no log to use.
 
 use std::ops::{Deref, DerefMut};
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use foldhash::HashMap;
 use klamm_hosting::NamedPartition;
 use klamm_log::{DiskError, Log, LogConfig};
-use klamm_partition::worker::{self, Backlog, Compaction, Cuts};
+use klamm_partition::worker::{self, Backlog, Compaction, Truncations};
 use klamm_partition::{Logs, Marks};
 use klamm_replication::event::ReplicaBatches;
 use klamm_replication::{MirrorAction, PartitionView, Replica, RequestId, SubscriptionNumber};
@@ -30,8 +30,8 @@ pub(crate) enum Slot {
     /// Its log is being opened.
     Opening(Waiting),
     Ready(Box<Hosted>, Box<Log>),
-    /// A background thread is cutting or recovering its log.
-    Cutting(Box<Hosted>, Waiting),
+    /// A background thread is truncating or recovering its log.
+    Truncating(Box<Hosted>, Waiting),
 }
 
 /// The partitions of one worker.
@@ -60,14 +60,14 @@ impl Logs for Slots {
     fn log(&self, partition: TopicPartition) -> Option<&Log> {
         match self.get(&partition)? {
             Slot::Ready(_, log) => Some(log),
-            Slot::Opening(_) | Slot::Cutting(..) => None,
+            Slot::Opening(_) | Slot::Truncating(..) => None,
         }
     }
 
     fn log_mut(&mut self, partition: TopicPartition) -> Option<&mut Log> {
         match self.get_mut(&partition)? {
             Slot::Ready(_, log) => Some(log),
-            Slot::Opening(_) | Slot::Cutting(..) => None,
+            Slot::Opening(_) | Slot::Truncating(..) => None,
         }
     }
 }
@@ -114,7 +114,7 @@ pub(crate) struct Hosted {
     pub followers: HashMap<NodeId, (SubscriptionNumber, Arc<FollowerPair>)>,
     /// The streams used by this replica's newest subscription.
     pub link: Option<(SubscriptionNumber, Arc<LeaderLink>)>,
-    pub cuts: Cuts,
+    pub truncations: Truncations,
     /// The deadline as the worker has recorded it.
     pub deadline: Option<Moment>,
     /// Written to since the last checkpoint.
@@ -165,7 +165,7 @@ impl Hosted {
             deletions: HashMap::default(),
             followers: HashMap::default(),
             link: None,
-            cuts: Cuts::default(),
+            truncations: Truncations::default(),
             deadline: None,
             touched: true,
             fetched_at: None,

@@ -37,7 +37,7 @@ pub(crate) struct Threads {
     pub catch_up_flushes: Mutex<Bursts<Flushing>>,
     /// The cold reads of consumers, which must not delay replication.
     pub reads: DiskThreads,
-    /// Other cold reads, recovery and cuts.
+    /// Other cold reads, recovery and truncations.
     pub background: DiskThreads,
     /// Creates logs. A new topic can take thousands of syncs, which a failover's truncations must not wait for.
     pub creations: DiskThreads,

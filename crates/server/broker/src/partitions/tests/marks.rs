@@ -45,7 +45,7 @@ async fn a_high_watermark_above_the_log_that_recovery_found_goes_back_at_the_sta
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_high_watermark_goes_back_before_the_log_is_cut_below_it() {
+async fn a_high_watermark_goes_back_before_the_log_is_truncated_below_it() {
     let (mut cluster, disks) = three_replicas().await;
     produce(cluster.node(0), ORDERS, "kept").await.unwrap();
     for follower in [cluster.take(1), cluster.take(2)] {

@@ -107,7 +107,7 @@ async fn an_empty_disk_is_filled_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_diverged_tail_is_cut() {
+async fn a_diverged_tail_is_truncated() {
     let mut cluster = three_brokers(&[("min.insync.replicas", "1")]).await;
     produce(cluster.node(0), ORDERS, "kept").await.unwrap();
     // The leader continues alone: no other broker has what it writes now.

@@ -70,7 +70,7 @@ fn compacted_partitions(shared: &Shared) -> Vec<TopicPartition> {
 pub(crate) fn compacted(slots: &mut Slots, ctx: &mut Context, compacted: CompactionResult) -> Option<Event> {
     match slots.get_mut(&compacted.partition) {
         Some(Slot::Ready(hosted, log)) => exchange(ctx, hosted, log, compacted),
-        Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
+        Some(Slot::Opening(waiting) | Slot::Truncating(_, waiting)) => {
             waiting.push_back(Command::Compacted(Box::new(compacted)));
             None
         }

@@ -17,8 +17,8 @@ pub(crate) fn retain(slots: &mut Slots, ctx: &mut Context, partition: TopicParti
     let Some(Slot::Ready(hosted, log)) = slots.get_mut(&partition) else {
         return None;
     };
-    if hosted.cuts.unfinished().is_some() {
-        // The segment that is to be truncated must still exist when the cut is tried again.
+    if hosted.truncations.unfinished().is_some() {
+        // The segment that is to be truncated must still exist when the truncation is tried again.
         return None;
     }
     let pressure = if ctx.directory.space.level() >= Level::Low {

@@ -36,7 +36,7 @@ impl Worker {
         loop {
             let incoming = match self.slots.get_mut(&turn.partition) {
                 Some(Slot::Ready(hosted, _)) => turn.take(&mut self.ctx.turns, &hosted.replica, &mut hosted.backlog),
-                Some(Slot::Cutting(hosted, _)) => return hosted.backlog.end_turn(),
+                Some(Slot::Truncating(hosted, _)) => return hosted.backlog.end_turn(),
                 Some(Slot::Opening(_)) | None => None,
             };
             let Some(incoming) = incoming else { return };

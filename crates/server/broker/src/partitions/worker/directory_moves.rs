@@ -217,7 +217,7 @@ impl Worker {
         let stores_log_start = log_starts.0.lock().iter().any(|&(id, _)| id == partition);
         // A job that changes the mark of unflushed records holds the gate.
         let changes_mark = Arc::strong_count(&hosted.mark_gate) > 1;
-        let changes_files = hosted.compaction == Compaction::UnderWay || hosted.cuts.unfinished().is_some();
+        let changes_files = hosted.compaction == Compaction::UnderWay || hosted.truncations.unfinished().is_some();
         Some(Outlook {
             missing_bytes: backlog.missing_bytes,
             free_bytes,
@@ -245,7 +245,7 @@ impl Worker {
         }
         // Last, because the held commands may change the move.
         if let Some(log) = original
-            && let Some(Slot::Cutting(hosted, waiting)) = self.slots.remove(&partition)
+            && let Some(Slot::Truncating(hosted, waiting)) = self.slots.remove(&partition)
         {
             self.continue_replica(hosted, log, waiting);
         }
@@ -269,7 +269,8 @@ impl Worker {
             Effect::Complete => {
                 if let Some(Slot::Ready(hosted, log)) = self.slots.remove(&partition) {
                     let held = HeldLog::of(&hosted.replica, moving.original.insert(log));
-                    self.slots.insert(partition, Slot::Cutting(hosted, Waiting::default()));
+                    self.slots
+                        .insert(partition, Slot::Truncating(hosted, Waiting::default()));
                     let held = held?;
                     let now = self.ctx.now.wall;
                     self.start_job(partition, move |future| {
@@ -332,7 +333,7 @@ impl Worker {
     pub(super) fn abandon_move(&mut self, partition: TopicPartition) -> Option<Moving> {
         let mut moving = self.end_move(partition)?;
         if let Some(log) = moving.original.take()
-            && let Some(Slot::Cutting(hosted, _)) = self.slots.remove(&partition)
+            && let Some(Slot::Truncating(hosted, _)) = self.slots.remove(&partition)
         {
             self.slots.insert(partition, Slot::Ready(hosted, log));
         }

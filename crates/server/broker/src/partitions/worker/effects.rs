@@ -6,7 +6,7 @@
 use klamm_hosting::syncs::FlushOrder;
 use klamm_log::Log;
 use klamm_partition::worker::{LogJob, store_recopy_offset};
-use klamm_partition::{Cut, Shell, advance_log_start};
+use klamm_partition::{Shell, Truncation, advance_log_start};
 use klamm_replication::{
     Alarm, AlterOutcome, AlterPartition, Effect, Event, IoFault, ProduceError as Refused, ReplaceReason, RequestId,
     Role, effect, event,
@@ -105,9 +105,13 @@ fn perform(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, effect: Effect
         }),
         Effect::SetUnflushedMark => return unflushed::set(ctx, hosted, log),
         Effect::RemoveUnflushedMark => unflushed::remove(ctx, hosted, log),
-        Effect::Truncate { to } => hosted.cuts.ask(LogJob::Cut(Cut::To(to))),
-        Effect::RestartLog { at, producers } => hosted.cuts.ask(LogJob::Cut(Cut::RestartAt(at, producers))),
-        Effect::RestartAtTier(start) => hosted.cuts.ask(LogJob::Cut(Cut::RestartAtTier(start))),
+        Effect::Truncate { to } => hosted.truncations.ask(LogJob::Truncation(Truncation::To(to))),
+        Effect::RestartLog { at, producers } => hosted
+            .truncations
+            .ask(LogJob::Truncation(Truncation::RestartAt(at, producers))),
+        Effect::RestartAtTier(start) => hosted
+            .truncations
+            .ask(LogJob::Truncation(Truncation::RestartAtTier(start))),
         Effect::LoadTierState => ctx.shared.tier.as_ref()?.load_state(hosted.id),
         Effect::AdvanceLogStart { to } => {
             ctx.touch(hosted);
@@ -148,7 +152,7 @@ fn perform(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, effect: Effect
             .requests
             .damage(hosted.id, Damage::Stopped(fault)),
         Effect::ReportLog(report) => ctx.shared.to_controller.requests.log(hosted.id, report),
-        Effect::Reopen => hosted.cuts.ask(LogJob::Reopen),
+        Effect::Reopen => hosted.truncations.ask(LogJob::Reopen),
 
         Effect::RoleChanged { role } => role_changed(ctx, hosted, role),
         Effect::Raise(alarm) => raise(ctx, hosted, alarm),

@@ -51,7 +51,7 @@ impl FetchHost for Worker {
     fn replica(&mut self, partition: TopicPartition) -> Option<(&mut Replica, Option<&Log>)> {
         match self.slots.get_mut(&partition)? {
             Slot::Ready(hosted, log) => Some((&mut hosted.replica, Some(log))),
-            Slot::Cutting(hosted, _) => Some((&mut hosted.replica, None)),
+            Slot::Truncating(hosted, _) => Some((&mut hosted.replica, None)),
             Slot::Opening(_) => None,
         }
     }

@@ -38,7 +38,7 @@ impl Worker {
     fn hand_over(&mut self, original: NamedPartition) {
         let partition = original.id;
         let mut moving = self.end_move(partition).expect("the caller has found the move");
-        let (Some(old_log), Some(log), Some(Slot::Cutting(mut hosted, waiting))) = (
+        let (Some(old_log), Some(log), Some(Slot::Truncating(mut hosted, waiting))) = (
             moving.original.take(),
             moving.copy.take(),
             self.slots.remove(&partition),

@@ -1,4 +1,4 @@
-//! The worker's part in the life of a log: opening, cutting, releasing, and closing it cleanly.
+//! The worker's part in the life of a log: opening, truncating, releasing, and closing it cleanly.
 //!
 //! Work that may wait for the disk runs on background threads. Meanwhile the partition's commands are queued here.
 
@@ -9,7 +9,7 @@ use klamm_hosting::NamedPartition;
 use klamm_log::{Log, LogConfig};
 use klamm_partition::set_aside::Protection;
 use klamm_partition::worker::LogJob;
-use klamm_partition::{Cut, CutError};
+use klamm_partition::{Truncation, TruncationError};
 use klamm_replication::{OpenedLog, Replica};
 use klamm_types::{TopicPartition, chain};
 
@@ -18,8 +18,8 @@ use crate::partitions::state::command::{Applying, Command, Host, HostedLog, LogR
 use crate::partitions::state::directory::{DirectoryJob, Retiring};
 use crate::partitions::state::hosted::{Hosted, Slot, Waiting};
 
-/// How often a cut is tried while the disk has no space for the records that it must set aside.
-const CUT_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a truncation is tried while the disk has no space for the records that it must set aside.
+const TRUNCATION_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Worker {
     /// Starts hosting a new partition. A background thread creates its log.
@@ -79,28 +79,28 @@ impl Worker {
         }
     }
 
-    /// Carries out the cut or the recovery that the last step asked for, if any.
-    pub(super) fn start_cut(&mut self, partition: TopicPartition) {
+    /// Carries out the truncation or the recovery that the last step asked for, if any.
+    pub(super) fn start_truncation(&mut self, partition: TopicPartition) {
         let Some(Slot::Ready(hosted, _)) = self.slots.get_mut(&partition) else {
             return;
         };
-        let order = match hosted.cuts.start() {
+        let order = match hosted.truncations.start() {
             None => return,
             Some(LogJob::Reopen) => return self.reopen(partition),
-            Some(LogJob::Cut(order)) => order,
+            Some(LogJob::Truncation(order)) => order,
         };
-        let (offset, restarts) = (order.offset().0, !matches!(order, Cut::To(_)));
+        let (offset, restarts) = (order.offset().0, !matches!(order, Truncation::To(_)));
         tracing::info!(partition = &*hosted.name, offset, restarts, "truncating the log");
         self.ctx.shared.metrics.truncations.add(1);
-        self.try_cut(partition);
+        self.try_truncation(partition);
     }
 
-    /// Hands the log to a background thread if a started cut is not complete.
-    pub(super) fn try_cut(&mut self, partition: TopicPartition) {
+    /// Hands the log to a background thread if a started truncation is not complete.
+    pub(super) fn try_truncation(&mut self, partition: TopicPartition) {
         let Some(Slot::Ready(hosted, _)) = self.slots.get(&partition) else {
             return;
         };
-        let Some(order) = hosted.cuts.unfinished().cloned() else {
+        let Some(order) = hosted.truncations.unfinished().cloned() else {
             return;
         };
         let Some(Slot::Ready(hosted, log)) = self.slots.remove(&partition) else {
@@ -111,11 +111,12 @@ impl Worker {
         let marks = self.ctx.directory.space.room().marks;
         let protection = Protection::of(&hosted.replica, clean_since, marks.read_only);
         let (data, inbox, named) = (Arc::clone(&self.ctx.directory.data), self.ctx.inbox(), hosted.named());
-        self.slots.insert(partition, Slot::Cutting(hosted, Waiting::default()));
+        self.slots
+            .insert(partition, Slot::Truncating(hosted, Waiting::default()));
         let now = self.ctx.now.wall;
         self.ctx.directory.threads.background.submit_owed(move || {
             let mut log = *log;
-            let outcome = data.cut(&named, &mut log, order, protection, now);
+            let outcome = data.truncate(&named, &mut log, order, protection, now);
             let _ = inbox.push(Command::LogReturned(Box::new(LogReturned {
                 partition,
                 log,
@@ -130,12 +131,12 @@ impl Worker {
             log,
             outcome,
         } = returned;
-        let Some(Slot::Cutting(mut hosted, mut waiting)) = self.slots.remove(&partition) else {
+        let Some(Slot::Truncating(mut hosted, mut waiting)) = self.slots.remove(&partition) else {
             return;
         };
         let command = |event| Command::event(partition, event);
-        if let Err(error) = hosted.cuts.finish(&hosted.name, outcome, &mut waiting, command) {
-            self.postpone_cut(&hosted, &error);
+        if let Err(error) = hosted.truncations.finish(&hosted.name, outcome, &mut waiting, command) {
+            self.postpone_truncation(&hosted, &error);
         }
         self.ctx.touch(&mut hosted);
         self.slots.insert(partition, Slot::Ready(hosted, Box::new(log)));
@@ -145,7 +146,7 @@ impl Worker {
         }
     }
 
-    fn postpone_cut(&self, hosted: &Hosted, error: &CutError) {
+    fn postpone_truncation(&self, hosted: &Hosted, error: &TruncationError) {
         tracing::warn!(
             partition = &*hosted.name,
             error = chain(error),
@@ -154,8 +155,8 @@ impl Worker {
         self.ctx.shared.metrics.truncations_postponed.add(1);
         let (inbox, partition) = (self.ctx.inbox(), hosted.id);
         self.ctx.shared.config.control_runtime.spawn(async move {
-            tokio::time::sleep(CUT_RETRY_INTERVAL).await;
-            let _ = inbox.push(Command::RetryCut(partition));
+            tokio::time::sleep(TRUNCATION_RETRY_INTERVAL).await;
+            let _ = inbox.push(Command::RetryTruncation(partition));
         });
     }
 
@@ -170,7 +171,7 @@ impl Worker {
     pub(super) fn rename(&mut self, partition: NamedPartition) {
         match self.slots.get_mut(&partition.id) {
             _ if self.stopping => return,
-            Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
+            Some(Slot::Opening(waiting) | Slot::Truncating(_, waiting)) => {
                 return waiting.push_back(Command::Rename(Box::new(partition)));
             }
             Some(Slot::Ready(hosted, _)) => hosted.name = Arc::clone(&partition.name),
@@ -187,7 +188,7 @@ impl Worker {
             moving.discard();
         }
         match self.slots.get_mut(&id) {
-            Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
+            Some(Slot::Opening(waiting) | Slot::Truncating(_, waiting)) => {
                 return waiting.push_back(Command::Release(release));
             }
             // Another thread may be closing the log. The next start finds the directory.

@@ -186,10 +186,10 @@ impl Worker {
                 Some(Slot::Ready(hosted, log)) => {
                     hosted.deadline = None;
                     effects::step(&mut self.ctx, hosted, log, Event::Tick);
-                    self.start_cut(partition);
+                    self.start_truncation(partition);
                 }
-                // The step after the cut sets the deadline again.
-                Some(Slot::Cutting(hosted, _)) => hosted.deadline = None,
+                // The step after the truncation sets the deadline again.
+                Some(Slot::Truncating(hosted, _)) => hosted.deadline = None,
                 Some(Slot::Opening(_)) | None => {}
             }
         }
@@ -240,7 +240,7 @@ impl Worker {
             Command::Checkpoint { applying } => self.checkpoint(applying),
             Command::RetainAll => self.chores.add(self.slots.keys().copied().map(Chore::Retain)),
             Command::HostAgain(partition) => self.host_again(partition),
-            Command::RetryCut(partition) => self.try_cut(partition),
+            Command::RetryTruncation(partition) => self.try_truncation(partition),
             Command::Retain(partition) => self.retain(partition),
             Command::Compact => compaction::compact(&mut self.slots, &mut self.ctx),
             Command::Compacted(compacted) => {
@@ -273,9 +273,9 @@ impl Worker {
                     hosted.traces.flushed(*offset, self.ctx.now.moment);
                 }
                 effects::step(&mut self.ctx, hosted, log, event);
-                self.start_cut(partition);
+                self.start_truncation(partition);
             }
-            Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
+            Some(Slot::Opening(waiting) | Slot::Truncating(_, waiting)) => {
                 waiting.push_back(Command::event(partition, event));
             }
             None => {}
@@ -308,7 +308,7 @@ impl Worker {
                     }
                     self.feed(partition, event);
                 }
-                Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
+                Some(Slot::Opening(waiting) | Slot::Truncating(_, waiting)) => {
                     let events = VecDeque::from([(partition, event)]);
                     let events = Events {
                         events,
@@ -340,10 +340,10 @@ impl Worker {
                     log.set_config(log_config);
                 }
                 effects::step(&mut self.ctx, hosted, log, Event::MetadataChanged(view));
-                self.start_cut(partition);
+                self.start_truncation(partition);
                 drop(applying);
             }
-            Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
+            Some(Slot::Opening(waiting) | Slot::Truncating(_, waiting)) => {
                 waiting.push_back(Command::View(change));
             }
             None => {}
@@ -413,10 +413,10 @@ impl Worker {
                 };
                 hosted.traces.taken(request, trace, self.ctx.now.moment);
                 effects::step(&mut self.ctx, hosted, log, Event::Produce(Box::new(produce)));
-                self.start_cut(partition);
+                self.start_truncation(partition);
                 drop(admission);
             }
-            Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
+            Some(Slot::Opening(waiting) | Slot::Truncating(_, waiting)) => {
                 waiting.push_back(Command::Produce(vec![produce]));
             }
             None => {
@@ -434,7 +434,7 @@ impl Worker {
                 let asked = deletions::begin(&mut self.ctx, hosted, *command);
                 self.feed(partition, Event::DeleteRecords(asked));
             }
-            Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
+            Some(Slot::Opening(waiting) | Slot::Truncating(_, waiting)) => {
                 waiting.push_back(Command::DeleteRecords(command));
             }
             None => {

@@ -43,7 +43,7 @@ impl Producers {
     pub fn sweep(&mut self, slots: &mut Slots, ctx: &Context) {
         let tables = slots.values_mut().filter_map(|slot| match slot {
             Slot::Ready(hosted, _) => Some(hosted.replica.expiring_producers(ctx.now.moment)),
-            Slot::Opening(_) | Slot::Cutting(..) => None,
+            Slot::Opening(_) | Slot::Truncating(..) => None,
         });
         let evicted = self.budget.sweep(ctx.now, &mut tables.collect::<Vec<_>>());
         let count = self.budget.count() as u64;

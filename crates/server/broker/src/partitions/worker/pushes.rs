@@ -31,7 +31,7 @@ impl Worker {
                 };
                 self.feed_all(event.map(|event| (partition, event)));
             }
-            Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
+            Some(Slot::Opening(waiting) | Slot::Truncating(_, waiting)) => {
                 waiting.push_back(Command::Push(Box::new(pending)));
             }
             // The replica has moved to another data directory, and its core still waits for the push.

@@ -24,7 +24,8 @@ impl Worker {
         };
         let (named, mark_gate) = (hosted.named(), std::mem::take(&mut hosted.mark_gate));
         let (shortfall, now) = (Shortfall::of(&hosted.replica), self.ctx.now.wall);
-        self.slots.insert(partition, Slot::Cutting(hosted, Waiting::default()));
+        self.slots
+            .insert(partition, Slot::Truncating(hosted, Waiting::default()));
         let (shared, data, inbox) = (
             Arc::clone(&self.ctx.shared),
             Arc::clone(&self.ctx.directory.data),

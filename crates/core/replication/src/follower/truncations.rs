@@ -3,12 +3,12 @@
 use klamm_record::Batch;
 use klamm_types::{LeaderEpoch, Offset};
 
-use crate::log_state::Cut;
+use crate::log_state::Truncation;
 use crate::producers::{PRODUCERS_TOLD_MAX, ProducerTable};
 use crate::replica::Context;
 
 /// Where to truncate. The leader's log holds `epoch` up to `end_offset`; this log may hold less of that epoch, or none.
-pub(super) fn divergence(ctx: &Context<'_>, epoch: LeaderEpoch, end_offset: Offset) -> Cut {
+pub(super) fn divergence(ctx: &Context<'_>, epoch: LeaderEpoch, end_offset: Offset) -> Truncation {
     let start = Offset::from(ctx.log.local_start);
     let own_end = ctx
         .log
@@ -17,7 +17,11 @@ pub(super) fn divergence(ctx: &Context<'_>, epoch: LeaderEpoch, end_offset: Offs
         .map_or(start, |end| end.end_offset);
     let to = own_end.min(end_offset).min(ctx.log.accepted);
     // Truncating at or below the local start would keep only deleted records, whose epochs the leader may not know.
-    if to <= start { Cut::RestartAt(to) } else { Cut::To(to) }
+    if to <= start {
+        Truncation::RestartAt(to)
+    } else {
+        Truncation::To(to)
+    }
 }
 
 /// The offset at which an empty log must restart to accept the leader's first batch; `None` if it can accept it as it

@@ -1,4 +1,4 @@
-//! Cuts a log back, as the replication core orders it after an election.
+//! Truncates a log, as the replication core orders it after an election.
 
 use klamm_log::{ChangeError, DiskError, Log, ReadError};
 use klamm_replication::{Event, ProducerTable, TierStart, event};
@@ -6,9 +6,9 @@ use klamm_types::{Offset, Timestamp, chain};
 
 use crate::open::{Producers, producers, rebuild_aborted};
 
-/// How a log is to be cut.
+/// How a log is to be truncated.
 #[derive(Clone, Debug)]
-pub enum Cut {
+pub enum Truncation {
     To(Offset),
     /// Start the log again at this offset, with the known state of the producers below it.
     RestartAt(Offset, ProducerTable),
@@ -16,19 +16,19 @@ pub enum Cut {
     RestartAtTier(Box<TierStart>),
 }
 
-impl Cut {
+impl Truncation {
     /// Where the log ends afterwards, unless the offset lies inside a batch.
     pub fn offset(&self) -> Offset {
         match self {
-            Cut::To(offset) | Cut::RestartAt(offset, _) => *offset,
-            Cut::RestartAtTier(start) => start.offset(),
+            Truncation::To(offset) | Truncation::RestartAt(offset, _) => *offset,
+            Truncation::RestartAtTier(start) => start.offset(),
         }
     }
 }
 
-/// Why a log could not be cut.
+/// Why a log could not be truncated.
 #[derive(Debug, thiserror::Error)]
-pub enum CutError {
+pub enum TruncationError {
     #[error("setting committed records aside before a truncation")]
     SetAside(#[source] DiskError),
     #[error("lowering the checkpoints before a truncation")]
@@ -39,32 +39,32 @@ pub enum CutError {
     Read(#[from] ReadError),
 }
 
-impl CutError {
-    /// Whether the log is unchanged, and the same cut should be tried again later: space or descriptors are short.
+impl TruncationError {
+    /// Whether the log is unchanged, and the same truncation should be tried again later: space or descriptors are short.
     pub fn is_postponed(&self) -> bool {
-        matches!(self, CutError::SetAside(error) if error.is_full() || error.is_shortage())
+        matches!(self, TruncationError::SetAside(error) if error.is_full() || error.is_shortage())
     }
 }
 
-/// Cuts the log, and returns the events for its core. `lower` lowers the partition's marks to an offset, durably; it is
-/// called before the cut, because other records may get the same offsets later.
-pub fn cut(
+/// Truncates the log, and returns the events for its core. `lower` lowers the partition's marks to an offset, durably; it is
+/// called before the truncation, because other records may get the same offsets later.
+pub fn truncate(
     log: &mut Log,
     name: &str,
-    cut: Cut,
+    truncation: Truncation,
     now: Timestamp,
     lower: impl FnOnce(Offset) -> Result<(), DiskError>,
-) -> Result<Vec<Event>, CutError> {
-    match cut {
-        Cut::To(to) => {
+) -> Result<Vec<Event>, TruncationError> {
+    match truncation {
+        Truncation::To(to) => {
             lower(log.truncation_end(to)?)?;
             log.truncate_to(to)?;
         }
-        Cut::RestartAt(at, producers) => {
+        Truncation::RestartAt(at, producers) => {
             lower(Offset(0))?;
             restart(log, at, &producers)?;
         }
-        Cut::RestartAtTier(start) => {
+        Truncation::RestartAtTier(start) => {
             lower(Offset(0))?;
             restart(log, start.offset(), &start.producers)?;
             // The epochs come last: if a crash leaves the log without them, it is restarted again.
