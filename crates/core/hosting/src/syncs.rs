@@ -58,12 +58,12 @@ pub enum LogState {
     /// The segments are synced up to the log end.
     Synced,
     /// The segments have `bytes` that are not synced.
-    Unsynced { bytes: u64, backlog: Backlog },
+    Unsynced { bytes: u64, at_risk: AtRisk },
 }
 
 /// The batches of a log that a power failure would lose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Backlog {
+pub enum AtRisk {
     /// The journal holds every unsynced batch.
     Empty,
     /// The batches have this size, and the journal could take them.
@@ -93,7 +93,7 @@ pub enum Effect {
     Complete(FlushOrder),
     /// Sync the segments, and then tell the replica.
     Flush(FlushOrder),
-    /// Write the backlogs of [`Scheduler::group_commit`] to the journal. One of the three group commit events MUST follow.
+    /// Write the batches of [`Scheduler::group_commit`] to the journal. One of the three group commit events MUST follow.
     WriteGroupCommit,
     /// Sync the segments in the background. `SyncEnded` MUST follow.
     Sync(TopicPartition),
@@ -177,20 +177,20 @@ impl Scheduler {
         let (first, mut group_commit_bytes) = (effects.len(), 0);
         self.waiting.retain(|&order| {
             let state = logs(order.partition);
-            let backlog = match state {
-                LogState::Unsynced { backlog, .. } if self.has_journal => backlog,
-                _ => Backlog::NeedsSync,
+            let at_risk = match state {
+                LogState::Unsynced { at_risk, .. } if self.has_journal => at_risk,
+                _ => AtRisk::NeedsSync,
             };
-            match backlog {
-                Backlog::Empty => effects.push(Effect::Complete(order)),
-                Backlog::InMemory(bytes) if bytes <= self.limits.partition_bytes_max => {
+            match at_risk {
+                AtRisk::Empty => effects.push(Effect::Complete(order)),
+                AtRisk::InMemory(bytes) if bytes <= self.limits.partition_bytes_max => {
                     if group_commit_bytes >= self.limits.group_commit_bytes_max {
                         return true;
                     }
                     group_commit_bytes += bytes;
                     self.group_commit.push(order);
                 }
-                Backlog::InMemory(_) | Backlog::NeedsSync => effects.extend(without_journal(order, state)),
+                AtRisk::InMemory(_) | AtRisk::NeedsSync => effects.extend(without_journal(order, state)),
             }
             false
         });

@@ -146,7 +146,7 @@ impl DiskReports {
             for status in self.partitions.statuses_in(directory).await.unwrap_or_default() {
                 *sizes.entry(status.partition.topic).or_default() += status.size_bytes;
             }
-            topics.extend(image.topics_to_purge(&sizes, room.marks.shortfall(room.available)));
+            topics.extend(image.topics_to_purge(&sizes, room.thresholds.shortfall(room.available)));
         }
         topics
     }
@@ -226,7 +226,7 @@ impl DiskReports {
                 directory_id: id_bytes(id.as_bytes()),
                 capacity_bytes: room.capacity,
                 free_bytes: room.available,
-                low_bytes: room.marks.low,
+                low_bytes: room.thresholds.low,
                 file_system: directory.file_system,
             })
         });
@@ -236,7 +236,7 @@ impl DiskReports {
             broker_epoch: epoch.0,
             capacity_bytes: room.capacity,
             free_bytes: room.available,
-            low_bytes: room.marks.low,
+            low_bytes: room.thresholds.low,
             replicas: replicas.collect(),
             directories: several.collect(),
             future_replicas: moves.iter().map(|one| usage(one.partition, one.copied_bytes)).collect(),

@@ -273,16 +273,19 @@ fn metadata(image: &Image, committed: u64) -> Vec<Family> {
 }
 
 fn room(room: &Room) -> Vec<Family> {
-    let marks = [
-        (Level::Low, room.marks.low),
-        (Level::Full, room.marks.full),
-        (Level::ReadOnly, room.marks.read_only),
+    let thresholds = [
+        (Level::Low, room.thresholds.low),
+        (Level::Full, room.thresholds.full),
+        (Level::ReadOnly, room.thresholds.read_only),
     ];
     let levels = Level::ALL.map(|level| (level.name().to_owned(), u64::from(level == room.level)));
     vec![
         gauge(&DISK_BYTES, room.capacity),
         gauge(&DISK_FREE, room.available),
-        with(&DISK_MARK, marks.map(|(level, bytes)| (level.name().to_owned(), bytes))),
+        with(
+            &DISK_MARK,
+            thresholds.map(|(level, bytes)| (level.name().to_owned(), bytes)),
+        ),
         with(&DISK_LEVEL, levels),
     ]
 }

@@ -45,7 +45,7 @@ struct Listed {
 
 /// How far a copy is behind its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Backlog {
+pub struct CopyProgress {
     pub copied_bytes: u64,
     pub missing_bytes: u64,
     /// Estimated from the bytes, for a segment that is copied in part.
@@ -115,17 +115,17 @@ impl LogCopy {
         }
     }
 
-    pub fn backlog(&self, log: &LogSnapshot) -> Backlog {
-        let mut backlog = Backlog::default();
+    pub fn progress(&self, log: &LogSnapshot) -> CopyProgress {
+        let mut progress = CopyProgress::default();
         for listed in &log.segments {
             let copied = self.copy_of(log, listed).map_or(0, |copied| copied.bytes);
             let missing = listed.size.saturating_sub(copied);
             let offsets = u128::from(listed.offsets.end.0.abs_diff(listed.offsets.start.0));
-            backlog.copied_bytes += copied;
-            backlog.missing_bytes += missing;
-            backlog.missing_offsets += (offsets * u128::from(missing)).div_ceil(listed.size.max(1).into()) as u64;
+            progress.copied_bytes += copied;
+            progress.missing_bytes += missing;
+            progress.missing_offsets += (offsets * u128::from(missing)).div_ceil(listed.size.max(1).into()) as u64;
         }
-        backlog
+        progress
     }
 
     fn copy_of(&self, log: &LogSnapshot, listed: &Listed) -> Option<&Copied> {
@@ -194,7 +194,7 @@ impl LogCopy {
     /// As [`LogCopy::advance`], and if a segment is missing or too short.
     pub fn finish(&mut self, log: &LogSnapshot) -> Result<(), DiskError> {
         self.advance(log, u64::MAX)?;
-        if self.segments.len() < log.segments.len() || self.backlog(log).missing_bytes > 0 {
+        if self.segments.len() < log.segments.len() || self.progress(log).missing_bytes > 0 {
             return Err(DiskError::at("copying", &log.dir)(io::ErrorKind::UnexpectedEof.into()));
         }
         let entries = log.disk.list(&log.dir).map_err(DiskError::at("listing", &log.dir))?;

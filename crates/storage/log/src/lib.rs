@@ -73,7 +73,7 @@ pub use aborted::AbortedLookup;
 pub use cache::CacheDemand;
 pub use compaction::{CompactedTo, CompactionJob, CompactionOutcome, Exchanged};
 pub use config::{CompactionRules, LogConfig};
-pub use copy::{Backlog as CopyBacklog, LogCopy, LogSnapshot};
+pub use copy::{CopyProgress, LogCopy, LogSnapshot};
 pub use disk::{DirectoryEntry, Disk, DiskFile, EntryKind, OpenMode, PooledDisk, RealDisk, SimDisk, Space};
 pub use error::{AppendError, ChangeError, Damage, DamageKind, DiskError, Failure, FlushError, OpenError, ReadError};
 pub use excerpt::{Bookmark, Excerpt, SegmentPart};

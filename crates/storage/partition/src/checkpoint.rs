@@ -1,9 +1,9 @@
-//! The marks of the partitions in a data directory, kept in three checkpoint files that are written together.
+//! The offsets of the partitions in a data directory, kept in three checkpoint files that are written together.
 //!
 //! * recovery points: everything below them was flushed; recovery may truncate only above them.
 //! * high watermarks, as lower bounds, and log starts.
 //!
-//! One thread writes them every few seconds. When a log is truncated, its marks must be lowered on disk before anything new
+//! One thread writes them every few seconds. When a log is truncated, its offsets must be lowered on disk before anything new
 //! is appended, because other records may get the same offsets later. The workers decide which offsets are right, not
 //! this code.
 
@@ -15,14 +15,14 @@ use klamm_log::{Checkpoint, CheckpointError, Disk, DiskError, LOG_START, RECOVER
 use klamm_types::{Offset, TopicPartition};
 use parking_lot::Mutex;
 
-use crate::Marks;
+use crate::CheckpointOffsets;
 
 type Offsets = BTreeMap<TopicPartition, Offset>;
-type AllMarks = HashMap<TopicPartition, Marks>;
+type OffsetsByPartition = HashMap<TopicPartition, CheckpointOffsets>;
 
 #[derive(Debug, Default)]
 struct Known {
-    marks: AllMarks,
+    offsets: OffsetsByPartition,
     changed: bool,
 }
 
@@ -35,56 +35,59 @@ pub struct Checkpoints {
     disk: Arc<dyn Disk>,
     data: PathBuf,
     known: Mutex<Known>,
-    /// The marks as they are on the disk.
-    durable: Mutex<AllMarks>,
+    /// The offsets as they are on the disk.
+    durable: Mutex<OffsetsByPartition>,
 }
 
 impl Checkpoints {
-    /// Reads the files of an earlier run. A missing or damaged file counts as empty, which is safe because every mark
+    /// Reads the files of an earlier run. A missing or damaged file counts as empty, which is safe because every offset
     /// is a lower bound.
     pub fn open(disk: Arc<dyn Disk>, data: &Path) -> Result<Checkpoints, DiskError> {
-        let mut marks = AllMarks::new();
+        let mut offsets = OffsetsByPartition::new();
         for (partition, offset) in read(disk.as_ref(), &data.join(RECOVERY_POINT))? {
-            marks.entry(partition).or_default().recovery_point = offset;
+            offsets.entry(partition).or_default().recovery_point = offset;
         }
         for (partition, offset) in read(disk.as_ref(), &data.join(REPLICATION))? {
-            marks.entry(partition).or_default().high_watermark = offset;
+            offsets.entry(partition).or_default().high_watermark = offset;
         }
         for (partition, offset) in read(disk.as_ref(), &data.join(LOG_START))? {
-            marks.entry(partition).or_default().log_start = offset;
+            offsets.entry(partition).or_default().log_start = offset;
         }
         Ok(Checkpoints {
             disk,
             data: data.to_owned(),
-            durable: Mutex::new(marks.clone()),
-            known: Mutex::new(Known { marks, changed: false }),
+            durable: Mutex::new(offsets.clone()),
+            known: Mutex::new(Known {
+                offsets,
+                changed: false,
+            }),
         })
     }
 
-    /// The marks of a partition, if any are known.
-    pub fn get(&self, partition: TopicPartition) -> Option<Marks> {
-        self.known.lock().marks.get(&partition).copied()
+    /// The offsets of a partition, if any are known.
+    pub fn get(&self, partition: TopicPartition) -> Option<CheckpointOffsets> {
+        self.known.lock().offsets.get(&partition).copied()
     }
 
-    /// Records newer marks. The next `write` puts them on the disk; this call never waits for it.
-    pub fn update(&self, partition: TopicPartition, newer: Marks) {
+    /// Records newer offsets. The next `write` puts them on the disk; this call never waits for it.
+    pub fn update(&self, partition: TopicPartition, newer: CheckpointOffsets) {
         let mut known = self.known.lock();
-        let changed = known.marks.insert(partition, newer) != Some(newer);
+        let changed = known.offsets.insert(partition, newer) != Some(newer);
         known.changed |= changed;
     }
 
-    /// Lowers the marks to the end of a recovered log. They are on the disk after the next `write`, which MUST come
+    /// Lowers the offsets to the end of a recovered log. They are on the disk after the next `write`, which MUST come
     /// before any append.
     pub fn found_end(&self, partition: TopicPartition, end: Offset) {
-        self.change(partition, |marks| marks.found(end));
+        self.change(partition, |offsets| offsets.found(end));
     }
 
-    /// Removes the marks of these partitions, and waits for the disk if the files contain any of them.
+    /// Removes the offsets of these partitions, and waits for the disk if the files contain any of them.
     pub fn forget(&self, partitions: &[TopicPartition]) -> Result<(), DiskError> {
         let mut durable = self.durable.lock();
         let mut known = self.known.lock();
         for partition in partitions {
-            let was_known = known.marks.remove(partition).is_some();
+            let was_known = known.offsets.remove(partition).is_some();
             known.changed |= was_known;
         }
         drop(known);
@@ -95,22 +98,22 @@ impl Checkpoints {
         }
     }
 
-    /// Lowers all marks above `to`, before a log is truncated to it. Durable when it returns.
+    /// Lowers all offsets above `to`, before a log is truncated to it. Durable when it returns.
     pub fn lower(&self, partition: TopicPartition, to: Offset) -> Result<(), DiskError> {
         let mut durable = self.durable.lock();
-        self.change(partition, |marks| marks.truncate(to));
+        self.change(partition, |offsets| offsets.truncate(to));
         match durable.get(&partition) {
-            Some(marks) if *marks != marks.truncate(to) => self.write_all(&mut durable),
+            Some(offsets) if *offsets != offsets.truncate(to) => self.write_all(&mut durable),
             _ => Ok(()),
         }
     }
 
-    fn change(&self, partition: TopicPartition, changed: impl FnOnce(Marks) -> Marks) {
+    fn change(&self, partition: TopicPartition, changed: impl FnOnce(CheckpointOffsets) -> CheckpointOffsets) {
         let mut known = self.known.lock();
-        if let Some(marks) = known.marks.get(&partition).copied() {
-            let newer = changed(marks);
-            known.marks.insert(partition, newer);
-            known.changed |= newer != marks;
+        if let Some(offsets) = known.offsets.get(&partition).copied() {
+            let newer = changed(offsets);
+            known.offsets.insert(partition, newer);
+            known.changed |= newer != offsets;
         }
     }
 
@@ -121,37 +124,42 @@ impl Checkpoints {
         if changed { self.write_all(&mut durable) } else { Ok(()) }
     }
 
-    fn write_all(&self, durable: &mut AllMarks) -> Result<(), DiskError> {
+    fn write_all(&self, durable: &mut OffsetsByPartition) -> Result<(), DiskError> {
         let mut known = self.known.lock();
         known.changed = false;
-        let marks = known.marks.clone();
+        let offsets = known.offsets.clone();
         drop(known);
-        let written = self.write_files(&marks);
+        let written = self.write_files(&offsets);
         if written.is_err() {
             self.known.lock().changed = true;
             // Some of the files may have been replaced already.
-            for (partition, newer) in marks {
+            for (partition, newer) in offsets {
                 let older = durable.entry(partition).or_default();
                 *older = older.max(newer);
             }
         } else {
-            *durable = marks;
+            *durable = offsets;
         }
         written
     }
 
-    fn write_files(&self, marks: &AllMarks) -> Result<(), DiskError> {
+    fn write_files(&self, offsets: &OffsetsByPartition) -> Result<(), DiskError> {
         // In this order: a start counts what came back from a journal as committed only below the recovery point, so that
         // must not be newer than the high watermark.
-        self.write_one(REPLICATION, marks, |marks| marks.high_watermark)?;
-        self.write_one(RECOVERY_POINT, marks, |marks| marks.recovery_point)?;
-        self.write_one(LOG_START, marks, |marks| marks.log_start)
+        self.write_one(REPLICATION, offsets, |offsets| offsets.high_watermark)?;
+        self.write_one(RECOVERY_POINT, offsets, |offsets| offsets.recovery_point)?;
+        self.write_one(LOG_START, offsets, |offsets| offsets.log_start)
     }
 
-    fn write_one(&self, file: &str, marks: &AllMarks, offset_of: fn(&Marks) -> Offset) -> Result<(), DiskError> {
-        let offsets = marks
+    fn write_one(
+        &self,
+        file: &str,
+        offsets: &OffsetsByPartition,
+        offset_of: fn(&CheckpointOffsets) -> Offset,
+    ) -> Result<(), DiskError> {
+        let offsets = offsets
             .iter()
-            .map(|(&partition, marks)| (partition, offset_of(marks)))
+            .map(|(&partition, offsets)| (partition, offset_of(offsets)))
             .collect();
         let checkpoint = Checkpoint { offsets };
         checkpoint.write(self.disk.as_ref(), &self.data.join(file))
@@ -183,8 +191,8 @@ mod tests {
         }
     }
 
-    fn marks(recovery_point: i64, high_watermark: i64, log_start: i64) -> Marks {
-        Marks {
+    fn offsets(recovery_point: i64, high_watermark: i64, log_start: i64) -> CheckpointOffsets {
+        CheckpointOffsets {
             recovery_point: Offset(recovery_point),
             high_watermark: Offset(high_watermark),
             log_start: Offset(log_start),
@@ -197,49 +205,49 @@ mod tests {
         let open = || Checkpoints::open(Arc::new(RealDisk), temporary.path()).unwrap();
         let first = open();
         assert_eq!(first.get(at(1)), None);
-        first.update(at(1), marks(10, 9, 1));
-        first.update(at(2), marks(5, 5, 0));
+        first.update(at(1), offsets(10, 9, 1));
+        first.update(at(2), offsets(5, 5, 0));
         assert_eq!(open().get(at(1)), None);
         first.write().unwrap();
         assert_eq!(
             (open().get(at(1)), open().get(at(2))),
-            (Some(marks(10, 9, 1)), Some(marks(5, 5, 0)))
+            (Some(offsets(10, 9, 1)), Some(offsets(5, 5, 0)))
         );
         first.lower(at(1), Offset(12)).unwrap();
-        assert_eq!(open().get(at(1)), Some(marks(10, 9, 1)));
+        assert_eq!(open().get(at(1)), Some(offsets(10, 9, 1)));
         first.lower(at(1), Offset(9)).unwrap();
-        assert_eq!(open().get(at(1)), Some(marks(9, 9, 1)));
+        assert_eq!(open().get(at(1)), Some(offsets(9, 9, 1)));
         first.forget(&[at(1)]).unwrap();
-        assert_eq!((open().get(at(1)), open().get(at(2))), (None, Some(marks(5, 5, 0))));
+        assert_eq!((open().get(at(1)), open().get(at(2))), (None, Some(offsets(5, 5, 0))));
     }
 
     /// Found by simulation: after an election with data loss a log was truncated, but its higher high watermark was kept. The
     /// next start trusted it when other records had these offsets, and a reader was sent into the middle of a batch.
     #[test]
-    fn no_mark_lies_above_a_log_that_was_truncated() {
+    fn no_checkpoint_lies_above_a_log_that_was_truncated() {
         let temporary = tempfile::tempdir().unwrap();
         let open = || Checkpoints::open(Arc::new(RealDisk), temporary.path()).unwrap();
         let at = at(1);
         let first = open();
-        first.update(at, marks(5, 58, 8));
+        first.update(at, offsets(5, 58, 8));
         first.write().unwrap();
         first.lower(at, Offset(13)).unwrap();
-        assert_eq!(open().get(at), Some(marks(5, 13, 8)), "above the recovery point too");
+        assert_eq!(open().get(at), Some(offsets(5, 13, 8)), "above the recovery point too");
         first.lower(at, Offset(0)).unwrap();
-        assert_eq!(open().get(at), Some(marks(0, 0, 0)), "the log begins anew");
+        assert_eq!(open().get(at), Some(offsets(0, 0, 0)), "the log begins anew");
 
-        first.update(at, marks(20, 58, 40));
+        first.update(at, offsets(20, 58, 40));
         first.write().unwrap();
         let second = open();
         second.found_end(at, Offset(30));
-        assert_eq!(open().get(at), Some(marks(20, 58, 40)));
+        assert_eq!(open().get(at), Some(offsets(20, 58, 40)));
         second.write().unwrap();
-        assert_eq!(open().get(at), Some(marks(20, 30, 30)));
+        assert_eq!(open().get(at), Some(offsets(20, 30, 30)));
         second.found_end(at, Offset(10));
         second.write().unwrap();
         assert_eq!(
             open().get(at),
-            Some(marks(20, 10, 10)),
+            Some(offsets(20, 10, 10)),
             "damage must be found by the next start too"
         );
     }

@@ -20,7 +20,7 @@ use crate::location::Location;
 use crate::open::{OpenError, Opening, open};
 use crate::reopen::{Remains, Shortfall, fault_of};
 use crate::set_aside::{self, Protection};
-use crate::{Marks, Truncation, TruncationError};
+use crate::{CheckpointOffsets, Truncation, TruncationError};
 
 /// Why a partition cannot be hosted.
 #[derive(Debug, thiserror::Error)]
@@ -28,7 +28,7 @@ pub enum HostError {
     #[error("creating the directory of a partition")]
     Directory(#[from] DirectoryError),
     #[error("removing a partition from the checkpoints")]
-    Marks(#[from] DiskError),
+    Checkpoints(#[from] DiskError),
     #[error(transparent)]
     Open(#[from] OpenError),
     #[error("flushing a recovered log")]
@@ -104,7 +104,7 @@ impl DataDir {
         let opening = Opening {
             disk,
             config,
-            marks: None,
+            checkpoint: None,
             clean_stop: false,
             now,
             journals: Vec::new(),
@@ -179,16 +179,16 @@ impl DataDir {
         self.locations.lock().get(&id).cloned()
     }
 
-    /// Closes a log cleanly, and returns its recovery point. The next write of the checkpoints stores its marks.
+    /// Closes a log cleanly, and returns its recovery point. The next write of the checkpoints stores its checkpoint offsets.
     pub fn close(&self, partition: &NamedPartition, replica: &Replica, log: Log) -> Result<Offset, ChangeError> {
-        let marks = Marks::of(replica, &log);
+        let checkpoint = CheckpointOffsets::of(replica, &log);
         let recovery_point = crate::write::close(log, &partition.name, replica.producers())?;
-        if let Some(marks) = marks {
+        if let Some(checkpoint) = checkpoint {
             self.checkpoints.update(
                 partition.id,
-                Marks {
+                CheckpointOffsets {
                     recovery_point,
-                    ..marks
+                    ..checkpoint
                 },
             );
         }

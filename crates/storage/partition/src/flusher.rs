@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use klamm_hosting::syncs::{self, Backlog, Effect, FlushOrder, Limits, LogState, Scheduler};
+use klamm_hosting::syncs::{self, AtRisk, Effect, FlushOrder, Limits, LogState, Scheduler};
 use klamm_log::{
     FlushError, FlushJob, FlushedTo, GROUP_COMMIT_BYTES_MAX, GroupCommit, Journal, JournalWrite, Journalled, Log, Spare,
 };
@@ -277,10 +277,10 @@ fn state_of(logs: &dyn Logs, partition: TopicPartition) -> LogState {
         Some(log) if log.flushed_offset() >= log.log_end_offset() => LogState::Synced,
         Some(log) => LogState::Unsynced {
             bytes: log.unsynced_bytes(),
-            backlog: if log.durable_offset() >= log.log_end_offset() {
-                Backlog::Empty
+            at_risk: if log.durable_offset() >= log.log_end_offset() {
+                AtRisk::Empty
             } else {
-                log.bytes_for_journal().map_or(Backlog::NeedsSync, Backlog::InMemory)
+                log.bytes_for_journal().map_or(AtRisk::NeedsSync, AtRisk::InMemory)
             },
         },
     }

@@ -10,13 +10,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use klamm_hosting::{Disposal, NamedPartition};
-use klamm_log::{ChangeError, CopyBacklog, Disk, DiskError, Log, LogConfig, LogCopy, LogSnapshot};
+use klamm_log::{ChangeError, CopyProgress, Disk, DiskError, Log, LogConfig, LogCopy, LogSnapshot};
 use klamm_replication::Replica;
 use klamm_types::{Offset, Timestamp};
 
 use crate::data_dir::{DataDir, HostError};
 use crate::open::{Opening, open};
-use crate::{Marks, directory};
+use crate::{CheckpointOffsets, directory};
 
 /// Why a copy cannot go on. It MUST then be discarded.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +33,7 @@ pub enum FutureError {
 #[derive(Debug)]
 pub struct HeldLog {
     files: LogSnapshot,
-    marks: Marks,
+    checkpoint: CheckpointOffsets,
     config: LogConfig,
 }
 
@@ -45,12 +45,16 @@ impl HeldLog {
             log.write_producer_snapshot(end, &producers.encode())?;
         }
         let files = log.final_snapshot()?;
-        let marks = Marks {
+        let checkpoint = CheckpointOffsets {
             recovery_point: end,
-            ..Marks::of(replica, log).unwrap_or_default()
+            ..CheckpointOffsets::of(replica, log).unwrap_or_default()
         };
         let config = log.config().clone();
-        Ok(HeldLog { files, marks, config })
+        Ok(HeldLog {
+            files,
+            checkpoint,
+            config,
+        })
     }
 }
 
@@ -82,10 +86,10 @@ impl FutureReplica {
         &self.partition
     }
 
-    pub fn backlog(&self, log: &LogSnapshot) -> CopyBacklog {
+    pub fn progress(&self, log: &LogSnapshot) -> CopyProgress {
         match &self.folder {
-            Some((_, copy)) => copy.backlog(log),
-            None => LogCopy::new(Arc::clone(&self.data.disk), PathBuf::new()).backlog(log),
+            Some((_, copy)) => copy.progress(log),
+            None => LogCopy::new(Arc::clone(&self.data.disk), PathBuf::new()).progress(log),
         }
     }
 
@@ -96,22 +100,26 @@ impl FutureReplica {
 
     /// Copies the rest, makes the copy a durable replica of its directory, and opens it.
     pub fn complete(&mut self, held: HeldLog, now: Timestamp) -> Result<Log, FutureError> {
-        let HeldLog { files, marks, config } = held;
+        let HeldLog {
+            files,
+            checkpoint,
+            config,
+        } = held;
         let (path, copy) = self.folder()?;
         copy.finish(&files)?;
         let path = path.clone();
-        let disk = self.take_name(path, marks)?;
+        let disk = self.take_name(path, checkpoint)?;
         let opening = Opening {
             disk,
             config,
-            marks: Some(marks),
+            checkpoint: Some(checkpoint),
             clean_stop: true,
             now,
             journals: Vec::new(),
             make_room: &|| (),
         };
         let (log, state) = open(&self.data.path, &self.partition, opening).map_err(HostError::from)?;
-        let (expected, found) = (marks.recovery_point, log.log_end_offset());
+        let (expected, found) = (checkpoint.recovery_point, log.log_end_offset());
         if found == expected && state.damaged_from.is_none() {
             Ok(log)
         } else {
@@ -119,7 +127,7 @@ impl FutureReplica {
         }
     }
 
-    fn take_name(&mut self, path: PathBuf, marks: Marks) -> Result<Arc<dyn Disk>, HostError> {
+    fn take_name(&mut self, path: PathBuf, checkpoint: CheckpointOffsets) -> Result<Arc<dyn Disk>, HostError> {
         let (data, partition) = (&self.data, &self.partition);
         data.retire_again(partition)?;
         // The original's disk may have hung for so long that the replica was rebuilt here meanwhile.
@@ -135,7 +143,7 @@ impl FutureReplica {
         let renamed = data.disk.rename(&path, &data.path.join(&*partition.name));
         renamed.map_err(directory::failed("renaming", &path))?;
         directory::sync(data.disk.as_ref(), &data.path)?;
-        data.checkpoints.update(partition.id, marks);
+        data.checkpoints.update(partition.id, checkpoint);
         data.checkpoints.write()?;
         Ok(disk)
     }

@@ -129,7 +129,7 @@ fn a_copy_follows_truncation_compaction_and_deletion_and_keeps_all_state() {
     let mut future = future(&data_dir(&target));
     let mut catch_up = |log: &Log| {
         while future.copy(&log.snapshot(), 100).unwrap() > 0 {}
-        assert_eq!(future.backlog(&log.snapshot()).missing_bytes, 0);
+        assert_eq!(future.progress(&log.snapshot()).missing_bytes, 0);
     };
     write(&mut log, 0..20, 0);
     catch_up(&log);

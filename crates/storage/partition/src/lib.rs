@@ -6,6 +6,7 @@
 //! the caller.
 
 mod checkpoint;
+mod checkpoint_offsets;
 mod data_dir;
 mod directory;
 mod flusher;
@@ -14,7 +15,6 @@ mod future;
 mod future_tests;
 mod journals;
 mod location;
-mod marks;
 mod open;
 #[cfg(test)]
 mod producer_tests;
@@ -33,12 +33,12 @@ mod write;
 mod tests;
 
 pub use checkpoint::Checkpoints;
+pub use checkpoint_offsets::CheckpointOffsets;
 pub use data_dir::{DataDir, HostError, Opened};
 pub use directory::{DirectoryError, is_partition_name};
 pub use flusher::{DiskJob, DiskResult, FlushTask, Flusher, Logs};
 pub use future::{FutureError, FutureReplica, HeldLog};
 pub use journals::{JournalLayout, LastStop, UsableJournal};
-pub use marks::Marks;
 pub use open::OpenError;
 pub use read::{
     Budget, ColdFetch, ColdRead, Consumer, FetchPartition, FetchRead, Fetched, FetchedData, Fitting, Read, ReadFailure,

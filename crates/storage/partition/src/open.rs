@@ -13,7 +13,7 @@ use klamm_replication::{OpenedLog, ProducerTable};
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{HighWatermark, Offset, Timestamp, chain};
 
-use crate::Marks;
+use crate::CheckpointOffsets;
 
 /// Why a log cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +35,7 @@ pub struct Opening<'a> {
     pub disk: Arc<dyn Disk>,
     pub config: LogConfig,
     /// `None` if none were stored; then recovery reads everything above the log's resume point.
-    pub marks: Option<Marks>,
+    pub checkpoint: Option<CheckpointOffsets>,
     /// Every log was closed cleanly when the broker last stopped.
     pub clean_stop: bool,
     pub now: Timestamp,
@@ -58,12 +58,12 @@ pub fn open(data: &Path, partition: &NamedPartition, opening: Opening<'_>) -> Re
     if let Some(damage) = &recovery.damage {
         tracing::error!(partition = name, %damage, "recovery has found damage");
     }
-    let marks = opening.marks.unwrap_or_default();
+    let checkpoint = opening.checkpoint.unwrap_or_default();
     // Unflushed records may be gone, and the log start with them. What is left was deleted then.
     let log_start = if is_planted(Bug::LoseLogStart) {
         Offset(0)
     } else {
-        marks.log_start.min(log.log_end_offset())
+        checkpoint.log_start.min(log.log_end_offset())
     };
     log.advance_log_start(log_start)?;
     let snapshot = recovery.producer_snapshot;
@@ -81,9 +81,9 @@ pub fn open(data: &Path, partition: &NamedPartition, opening: Opening<'_>) -> Re
     // The journals may have batches that were cut off in favour of others, which were not flushed and are gone. So nothing
     // that came back from them, now or in a start that was interrupted, counts as committed until the leader says so.
     let committed = if opening.journals.iter().any(|journal| journal.has(partition.id)) {
-        marks.high_watermark.min(marks.recovery_point)
+        checkpoint.high_watermark.min(checkpoint.recovery_point)
     } else {
-        marks.high_watermark
+        checkpoint.high_watermark
     };
     let damage = recovery.damage.map(|damage| damage.offset);
     let damaged = damage.into_iter().chain(unread).chain(met).min();
@@ -105,8 +105,8 @@ pub fn open(data: &Path, partition: &NamedPartition, opening: Opening<'_>) -> Re
 /// Opens the log with what its segments have lost and the journals still have.
 fn open_log(dir: &Path, partition: &NamedPartition, opening: &Opening<'_>) -> Result<(Log, Recovery), OpenError> {
     let hint = RecoveryHint {
-        recovery_point: opening.marks.map(|marks| marks.recovery_point),
-        clean_stop: opening.clean_stop && opening.marks.is_some(),
+        recovery_point: opening.checkpoint.map(|checkpoint| checkpoint.recovery_point),
+        clean_stop: opening.clean_stop && opening.checkpoint.is_some(),
     };
     let open = || Log::open(Arc::clone(&opening.disk), dir, opening.config.clone(), hint);
     let (mut log, recovery) = open()?;

@@ -15,24 +15,24 @@ use klamm_types::{EpochStarts, HighWatermark, LeaderEpoch, Offset, ProducerEpoch
 use crate::open::{Opening, open};
 use crate::tests::PARTITION;
 use crate::truncation::truncate;
-use crate::{Marks, Truncation, append};
+use crate::{CheckpointOffsets, Truncation, append};
 
 pub const NAME: &str = "topic-0";
 pub const NOW: Timestamp = Timestamp(1000);
 
 fn restart(disk: &SimDisk, recovery_point: i64) -> (Log, OpenedLog) {
-    let marks = Marks {
+    let checkpoint = CheckpointOffsets {
         recovery_point: Offset(recovery_point),
-        ..Marks::default()
+        ..CheckpointOffsets::default()
     };
-    restart_with(disk, marks)
+    restart_with(disk, checkpoint)
 }
 
-fn restart_with(disk: &SimDisk, marks: Marks) -> (Log, OpenedLog) {
+fn restart_with(disk: &SimDisk, checkpoint: CheckpointOffsets) -> (Log, OpenedLog) {
     let opening = Opening {
         disk: Arc::new(disk.clone()),
         config: LogConfig::default(),
-        marks: Some(marks),
+        checkpoint: Some(checkpoint),
         clean_stop: false,
         now: NOW,
         journals: Vec::new(),
@@ -130,12 +130,12 @@ fn a_log_start_inside_a_batch_hides_no_transaction() {
     append(&mut log, (std::slice::from_ref(&batch), &[]), NOW, |_| ()).unwrap();
     log.flush().unwrap();
     drop(log);
-    let marks = Marks {
+    let checkpoint = CheckpointOffsets {
         recovery_point: Offset(10),
         log_start: Offset(5),
-        ..Marks::default()
+        ..CheckpointOffsets::default()
     };
-    let (log, opened) = restart_with(&disk, marks);
+    let (log, opened) = restart_with(&disk, checkpoint);
     assert_eq!(log.log_start_offset(), Offset(5));
     assert_eq!(opened.producers.first_unstable(), Some(Offset(0)));
     assert!(matches!(opened.producers.check(batch.header()), Verdict::Duplicate(_)));

@@ -111,7 +111,7 @@ impl Recovery {
         let opening = Opening {
             disk: self.dir.locate(partition),
             config,
-            marks: self.dir.checkpoints.get(partition.id),
+            checkpoint: self.dir.checkpoints.get(partition.id),
             clean_stop: self.last_stop == LastStop::Clean,
             now,
             journals: self.journals.contents(),

@@ -106,7 +106,7 @@ impl DataDir {
         let opening = Opening {
             disk: remains.disk,
             config,
-            marks: self.checkpoints.get(partition.id),
+            checkpoint: self.checkpoints.get(partition.id),
             clean_stop: false,
             now,
             journals: remains.journals,

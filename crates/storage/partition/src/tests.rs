@@ -15,7 +15,7 @@ use klamm_types::{
 
 use crate::open::{Opening, open};
 use crate::truncation::truncate;
-use crate::{Marks, Truncation, append};
+use crate::{CheckpointOffsets, Truncation, append};
 
 const NOW: Timestamp = Timestamp(1);
 pub const PARTITION: TopicPartition = TopicPartition {
@@ -23,11 +23,15 @@ pub const PARTITION: TopicPartition = TopicPartition {
     partition: PartitionId(0),
 };
 
-fn opened(disk: &SimDisk, marks: Option<Marks>, journals: Vec<Arc<JournalContent>>) -> (Log, OpenedLog) {
+fn opened(
+    disk: &SimDisk,
+    checkpoint: Option<CheckpointOffsets>,
+    journals: Vec<Arc<JournalContent>>,
+) -> (Log, OpenedLog) {
     let opening = Opening {
         disk: Arc::new(disk.clone()),
         config: LogConfig::default(),
-        marks,
+        checkpoint,
         clean_stop: false,
         now: NOW,
         journals,
@@ -60,13 +64,13 @@ fn three_batches(disk: &SimDisk) -> (Log, Replica) {
 }
 
 #[test]
-fn after_a_truncation_that_failed_the_older_marks_stay() {
+fn after_a_truncation_that_failed_the_older_checkpoints_stay() {
     let disk = SimDisk::new();
     let (mut log, replica) = three_batches(&disk);
-    assert!(Marks::of(&replica, &log).is_some());
+    assert!(CheckpointOffsets::of(&replica, &log).is_some());
     disk.inject(Fault::next(Operation::SyncData, ".log", Effect::Io));
     assert!(truncate(&mut log, "t-0", Truncation::To(Offset(2)), NOW, |_| Ok(())).is_err());
-    assert_eq!(Marks::of(&replica, &log), None);
+    assert_eq!(CheckpointOffsets::of(&replica, &log), None);
 }
 
 #[test]
@@ -103,13 +107,13 @@ fn what_comes_back_from_a_journal_is_not_committed() {
     append_at(&mut log, 3..6);
     disk.crash(&mut |_| 0);
 
-    let marks = Marks {
+    let checkpoint = CheckpointOffsets {
         recovery_point: Offset(3),
         high_watermark: Offset(6),
         log_start: Offset(0),
     };
     let content = JournalContent::read(&disk, path).unwrap().unwrap();
-    let (_, opened) = opened(&disk, Some(marks), vec![Arc::new(content)]);
+    let (_, opened) = opened(&disk, Some(checkpoint), vec![Arc::new(content)]);
     assert_eq!((opened.log_end, opened.high_watermark), (Offset(4), HighWatermark(3)));
 }
 

@@ -32,7 +32,7 @@ pub enum TruncationError {
     #[error("setting committed records aside before a truncation")]
     SetAside(#[source] DiskError),
     #[error("lowering the checkpoints before a truncation")]
-    Marks(#[from] DiskError),
+    Checkpoints(#[from] DiskError),
     #[error("truncating the log")]
     Change(#[from] ChangeError),
     #[error("reading the producer state after a truncation")]
@@ -46,7 +46,7 @@ impl TruncationError {
     }
 }
 
-/// Truncates the log, and returns the events for its core. `lower` lowers the partition's marks to an offset, durably; it is
+/// Truncates the log, and returns the events for its core. `lower` lowers the partition's checkpoint offsets to an offset, durably; it is
 /// called before the truncation, because other records may get the same offsets later.
 pub fn truncate(
     log: &mut Log,

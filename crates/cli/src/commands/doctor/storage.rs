@@ -14,7 +14,7 @@ const NAMED_MAX: usize = 5;
 
 /// Free space below which a broker warns (`low`) or refuses producers (`full`): the broker's settings, or Klamm's
 /// defaults.
-struct Marks {
+struct Thresholds {
     low: u64,
     full: u64,
 }
@@ -65,14 +65,14 @@ pub(super) async fn check_disks(admin: &Admin, broker: NodeId) -> Vec<Finding> {
             )];
         }
     };
-    let marks = marks(admin, broker).await;
+    let thresholds = thresholds(admin, broker).await;
     let mut findings = Vec::new();
     for directory in &directories {
         let (Some(total), Some(usable)) = (directory.total_bytes, directory.usable_bytes) else {
             continue;
         };
         let text = format!("{} free of {} at {}", size(usable), size(total), directory.path);
-        let level = level(&marks, total, usable);
+        let level = level(&thresholds, total, usable);
         findings.push(match level {
             Level::Good => Finding::good(&subject, text),
             _ => {
@@ -87,7 +87,7 @@ pub(super) async fn check_disks(admin: &Admin, broker: NodeId) -> Vec<Finding> {
     findings
 }
 
-async fn marks(admin: &Admin, broker: NodeId) -> Marks {
+async fn thresholds(admin: &Admin, broker: NodeId) -> Thresholds {
     let entries = admin
         .describe_configs(&ConfigResource::Broker(broker))
         .await
@@ -96,16 +96,16 @@ async fn marks(admin: &Admin, broker: NodeId) -> Marks {
         let entry = entries.iter().find(|entry| entry.name == name)?;
         entry.value.as_ref()?.parse().ok()
     };
-    Marks {
+    Thresholds {
         low: value("disk.low.bytes").unwrap_or(5 << 30),
         full: value("disk.full.bytes").unwrap_or(1 << 30),
     }
 }
 
-fn level(marks: &Marks, total: u64, usable: u64) -> Level {
-    if usable < marks.full.min(total / 10) {
+fn level(thresholds: &Thresholds, total: u64, usable: u64) -> Level {
+    if usable < thresholds.full.min(total / 10) {
         Level::Bad
-    } else if usable < marks.low.min(total / 5) {
+    } else if usable < thresholds.low.min(total / 5) {
         Level::Warning
     } else {
         Level::Good
@@ -168,10 +168,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_disks_have_smaller_marks() {
-        let marks = Marks { low: 500, full: 100 };
+    fn small_disks_have_smaller_thresholds() {
+        let thresholds = Thresholds { low: 500, full: 100 };
         let found = [(10_000, 500), (10_000, 499), (10_000, 99), (1_000, 199), (1_000, 99)];
-        let levels = found.map(|(total, usable)| level(&marks, total, usable));
+        let levels = found.map(|(total, usable)| level(&thresholds, total, usable));
         assert_eq!(
             levels,
             [Level::Good, Level::Warning, Level::Bad, Level::Warning, Level::Bad]

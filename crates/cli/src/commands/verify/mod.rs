@@ -26,7 +26,7 @@ use crate::runtime::{StopSignals, stop_signals};
 use crate::why::Places;
 use crate::{Common, output, units};
 use display::Display;
-use watch::{Marks, Watch, causes_since};
+use watch::{MarksFile, Watch, causes_since};
 
 /// Replicas of each partition, if there are that many brokers.
 const REPLICATION_FACTOR: i16 = 3;
@@ -287,7 +287,7 @@ async fn watched(
         .0
         .saturating_sub(i64::try_from(run.elapsed().as_millis()).unwrap_or(0));
     let watch = Watch::start(client.admin(), &run.load().topic, run.started());
-    let mut marks = Marks::new(args.mark_file.clone(), started_ms);
+    let mut marks = MarksFile::new(args.mark_file.clone(), started_ms);
     let mut display = Display::new(common.output);
     let end = run.started() + args.duration;
     loop {

@@ -58,7 +58,7 @@ impl Watch {
 }
 
 /// Reads the marks file as it grows.
-pub struct Marks {
+pub struct MarksFile {
     path: Option<PathBuf>,
     started_ms: i64,
     read: u64,
@@ -67,9 +67,9 @@ pub struct Marks {
     troubles: Vec<String>,
 }
 
-impl Marks {
-    pub fn new(path: Option<PathBuf>, started_ms: i64) -> Marks {
-        Marks {
+impl MarksFile {
+    pub fn new(path: Option<PathBuf>, started_ms: i64) -> MarksFile {
+        MarksFile {
             path,
             started_ms,
             read: 0,
@@ -190,7 +190,7 @@ mod tests {
     fn a_growing_file_is_read_line_by_line() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("marks");
-        let mut marks = Marks::new(Some(path.clone()), 1000);
+        let mut marks = MarksFile::new(Some(path.clone()), 1000);
         marks.look();
         let mut file = File::create(&path).unwrap();
         write!(file, "\u{feff}500 before it began\r\n3000 second\n2000 fir").unwrap();

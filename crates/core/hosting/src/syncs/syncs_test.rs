@@ -60,12 +60,12 @@ fn order(number: i32) -> FlushOrder {
     }
 }
 
-fn unsynced(bytes: u64, backlog: Backlog) -> LogState {
-    LogState::Unsynced { bytes, backlog }
+fn unsynced(bytes: u64, at_risk: AtRisk) -> LogState {
+    LogState::Unsynced { bytes, at_risk }
 }
 
 fn appended(bytes: usize) -> LogState {
-    unsynced(bytes as u64, Backlog::InMemory(bytes))
+    unsynced(bytes as u64, AtRisk::InMemory(bytes))
 }
 
 #[test]
@@ -73,8 +73,8 @@ fn only_small_flushes_of_in_sync_replicas_use_the_journal() {
     let mut stage = Stage::with_journal(&[
         appended(101),
         appended(100),
-        unsynced(10, Backlog::NeedsSync),
-        unsynced(10, Backlog::Empty),
+        unsynced(10, AtRisk::NeedsSync),
+        unsynced(10, AtRisk::Empty),
         LogState::Synced,
         LogState::Busy,
         LogState::Gone,
@@ -134,7 +134,7 @@ fn background_syncs_follow_time_and_size() {
     assert_eq!(syncs_after_group_commit(&mut stage), []);
     stage.now = Moment(0) + LIMITS.sync_interval;
     assert_eq!(syncs_after_group_commit(&mut stage), [Sync(id(1))], "the largest log");
-    stage.logs[0] = unsynced(1001, Backlog::InMemory(10));
+    stage.logs[0] = unsynced(1001, AtRisk::InMemory(10));
     assert_eq!(syncs_after_group_commit(&mut stage), [Sync(id(0))]);
     assert_eq!(syncs_after_group_commit(&mut stage), [], "one sync per log at a time");
     assert_eq!(stage.step(Event::SyncEnded(id(0))), []);

@@ -15,9 +15,9 @@ use klamm_metadata_records::metadata::{PlanMove, ReplicaDirectory};
 use klamm_types::{DirectoryId, NodeId, TopicPartition};
 
 use super::View;
-use super::backlog::{added, partition_name};
 use super::brokers::Brokers;
 use super::goal::Goal;
+use super::schedule::{added, partition_name};
 use super::survey::Limits;
 use super::update::Update;
 use crate::layout::{Cluster, Disk, DiskMove, DiskReason, Host, Resident, Role, Scope};
@@ -226,7 +226,7 @@ pub(super) fn has_room(view: &View<'_>, reports: &Brokers, planned: &PlanMove) -
 }
 
 /// Starts as many moves as the limits allow, one per partition. Returns the first other obstacle that held up a move.
-pub(super) fn start_moves(image: &Image, backlog: &[PlanMove], update: &mut Update) -> Option<String> {
+pub(super) fn start_moves(image: &Image, schedule: &[PlanMove], update: &mut Update) -> Option<String> {
     let mut busy: BTreeSet<_> = update.plan.moves.iter().map(PlanMove::key).collect();
     let mut loads: BTreeMap<NodeId, (usize, u64)> = BTreeMap::new();
     for started in update.plan.moves.iter().filter(|one| stall(image, one).is_none()) {
@@ -236,7 +236,7 @@ pub(super) fn start_moves(image: &Image, backlog: &[PlanMove], update: &mut Upda
         }
     }
     let mut held_up = None;
-    for planned in backlog.iter().filter(|planned| stage(image, planned) == Stage::Idle) {
+    for planned in schedule.iter().filter(|planned| stage(image, planned) == Stage::Idle) {
         let (key, Some((broker, _))) = (planned.key(), planned.within_broker()) else {
             continue;
         };

@@ -13,8 +13,8 @@ use klamm_metadata_records::metadata::{Goal, GoalKind, Plan, PlanDecision, PlanS
 use klamm_metadata_records::requests::UpdatePlanRequest;
 use klamm_types::{Moment, NodeId};
 
-use super::backlog::Backlog;
 use super::brokers::{Brokers, delay, is_outage};
+use super::schedule::Schedule;
 use super::survey::survey;
 use super::update::{Update, propose};
 use super::{Executor, View};
@@ -140,17 +140,17 @@ impl Healer {
             automatic: true,
             ..propose(view, Some(goal))
         };
-        let backlog = Backlog::compute(view, cluster, &plan);
-        let targets = backlog.targets();
+        let schedule = Schedule::compute(view, cluster, &plan);
+        let targets = schedule.targets();
         let helps = match need.goal {
             GoalKind::Balance => need.brokers.iter().any(|id| targets.contains(id)),
-            _ => !targets.is_empty() || !backlog.disk_moves.is_empty(),
+            _ => !targets.is_empty() || !schedule.disk_moves.is_empty(),
         };
         if helps {
             return Some(Update::start(view.image, &plan, &need.reason));
         }
         self.blocked |= need.goal != GoalKind::Balance;
-        let obstacle = backlog.obstacle.filter(|_| need.goal == GoalKind::Rebuild);
+        let obstacle = schedule.obstacle.filter(|_| need.goal == GoalKind::Rebuild);
         let obstacle = obstacle
             .as_deref()
             .unwrap_or("disk space, racks and cordons allow no move that would help");

@@ -4,8 +4,8 @@ use klamm_metadata_records::metadata::{GoalKind, Plan, PlanState};
 use klamm_metadata_records::requests::{ManagePlanReply, ManagePlanRequest, PlanAction, UpdatePlanRequest};
 use klamm_types::ErrorCode;
 
-use super::backlog::Backlog;
 use super::goal::Goal;
+use super::schedule::Schedule;
 use super::survey::survey;
 use super::update::{Update, propose};
 use super::{Executor, Refusal, View, progress, refuse, voters};
@@ -73,8 +73,8 @@ impl Executor {
                 self.check_reports(view)?;
                 let plan = Update::new(view.image, plan).plan;
                 let cluster = survey(view, &self.brokers, &plan);
-                let backlog = Backlog::refresh(&mut self.backlog, view, &cluster, &plan);
-                let mut reply = progress::describe(view.image, &self.brokers, &cluster, &plan, backlog);
+                let schedule = Schedule::refresh(&mut self.schedule, view, &cluster, &plan);
+                let mut reply = progress::describe(view.image, &self.brokers, &cluster, &plan, schedule);
                 if plan.state() == PlanState::Paused || !plan.message.is_empty() {
                     reply.time_left_ms = None;
                 } else {
@@ -91,8 +91,8 @@ impl Executor {
         let warnings = Goal::of(&plan).check(view)?;
         self.check_reports(view)?;
         let cluster = survey(view, &self.brokers, &plan);
-        let backlog = Backlog::compute(view, &cluster, &plan);
-        let mut reply = progress::describe(view.image, &self.brokers, &cluster, &plan, &backlog);
+        let schedule = Schedule::compute(view, &cluster, &plan);
+        let mut reply = progress::describe(view.image, &self.brokers, &cluster, &plan, &schedule);
         reply.warnings.extend(warnings);
         reply.warnings.extend(view.image.active_plan().map(still_active));
         Ok(Managed::Reply(reply))

@@ -10,7 +10,6 @@
 //!    └──► Done
 //! ```
 
-mod backlog;
 mod brokers;
 mod disks;
 mod goal;
@@ -18,6 +17,7 @@ mod healing;
 mod manage;
 mod progress;
 mod run;
+mod schedule;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -36,7 +36,7 @@ pub use voters::Quorum;
 #[derive(Debug, Default)]
 pub struct Executor {
     brokers: brokers::Brokers,
-    backlog: Option<backlog::Backlog>,
+    schedule: Option<schedule::Schedule>,
     healer: healing::Healer,
     speed: progress::Speed,
 }
@@ -100,7 +100,7 @@ impl Executor {
                 .observe(view.now, plan, self.brokers.bytes_done(view.image, plan));
             return self.run(view, plan);
         }
-        self.backlog = None;
+        self.schedule = None;
         let healing = self.healer.step(view, &self.brokers);
         let knows_quorum = self.brokers.tenure(view.now) >= voters::QUORUM_WAIT;
         healing
@@ -115,7 +115,7 @@ impl Executor {
                 ..Gauges::default()
             };
         };
-        let queued = self.backlog.iter().flat_map(backlog::Backlog::all_moves);
+        let queued = self.schedule.iter().flat_map(schedule::Schedule::all_moves);
         let remaining = progress::remaining(image, &self.brokers, plan, queued);
         let running = plan.state() == PlanState::Running;
         Gauges {

@@ -9,8 +9,8 @@ use klamm_metadata_records::node_ids;
 use klamm_metadata_records::requests::{BrokerLoad, BrokerOutlook, ManagePlanReply, MoveProgress};
 use klamm_types::{Moment, NodeId, TopicPartition};
 
-use super::backlog::{Backlog, added};
 use super::brokers::Brokers;
+use super::schedule::{Schedule, added};
 use crate::layout::{Cluster, Partition};
 
 const LISTED_MOVES_MAX: usize = 1000;
@@ -131,12 +131,12 @@ pub(super) fn describe(
     brokers: &Brokers,
     cluster: &Cluster,
     plan: &Plan,
-    backlog: &Backlog,
+    schedule: &Schedule,
 ) -> ManagePlanReply {
     let mut reply = totals(plan);
     let mut sent: BTreeMap<Option<NodeId>, u64> = BTreeMap::new();
     let mut received: BTreeMap<NodeId, u64> = BTreeMap::new();
-    for (planned, progress) in remaining(image, brokers, plan, backlog.all_moves()) {
+    for (planned, progress) in remaining(image, brokers, plan, schedule.all_moves()) {
         let (key, left) = (planned.key(), progress.bytes - progress.bytes_done);
         let leader = image.partition(key.topic, key.partition).and_then(|state| state.leader);
         let sender = planned.within_broker().map(|(broker, _)| broker).or(leader);
@@ -154,13 +154,13 @@ pub(super) fn describe(
     // The rate applies to each broker, so the busiest broker determines the duration.
     let busiest = sent.into_values().chain(received.into_values()).max().unwrap_or(0);
     reply.time_left_ms = busiest.saturating_mul(1000).checked_div(plan.rate);
-    reply.brokers = outlook(image, cluster, backlog);
-    reply.warnings = backlog.warnings.clone();
+    reply.brokers = outlook(image, cluster, schedule);
+    reply.warnings = schedule.warnings.clone();
     reply
 }
 
-fn outlook(image: &Image, cluster: &Cluster, backlog: &Backlog) -> Vec<BrokerOutlook> {
-    let targets: BTreeMap<TopicPartition, _> = backlog
+fn outlook(image: &Image, cluster: &Cluster, schedule: &Schedule) -> Vec<BrokerOutlook> {
+    let targets: BTreeMap<TopicPartition, _> = schedule
         .moves
         .iter()
         .map(|planned| (planned.key(), node_ids(&planned.to)))

@@ -10,8 +10,8 @@ use klamm_metadata_records::metadata::{Plan, PlanMove, PlanState};
 use klamm_metadata_records::node_ids;
 use klamm_types::{NodeId, TopicPartition, counted};
 
-use super::backlog::{Backlog, added, obstacle, partition_name};
 use super::goal::{Goal, metadata_warning};
+use super::schedule::{Schedule, added, obstacle, partition_name};
 use super::survey::survey;
 use super::update::Update;
 use super::{Action, Executor, View, disks, voters};
@@ -63,11 +63,11 @@ impl Executor {
             return None;
         }
         let cluster = survey(view, &self.brokers, &update.plan);
-        let backlog = Backlog::refresh(&mut self.backlog, view, &cluster, &update.plan);
-        let mut held_up = start_moves(image, &cluster, backlog, update);
+        let schedule = Schedule::refresh(&mut self.schedule, view, &cluster, &update.plan);
+        let mut held_up = start_moves(image, &cluster, schedule, update);
         let is_advancing = |one: &PlanMove| one.within_broker().is_none() && stall(image, &cluster, one).is_none();
         if update.request.start.is_empty() && !update.plan.moves.iter().any(is_advancing) {
-            held_up = held_up.or(disks::start_moves(image, &backlog.disk_moves, update));
+            held_up = held_up.or(disks::start_moves(image, &schedule.disk_moves, update));
         }
         let stalls: Vec<_> = update
             .plan
@@ -82,13 +82,13 @@ impl Executor {
         if held_up.is_some() || goal.is_unmet(image) {
             // Balancing without a broker that is merely restarting would move replicas that must later move again.
             let is_restarting = |id| !image.may_lead(id) && !self.brokers.is_absent(view, id);
-            backlog.retry = goal != Goal::Balance || !image.brokers().keys().copied().any(is_restarting);
-            let reason = held_up.or_else(|| backlog.obstacle.clone());
+            schedule.retry = goal != Goal::Balance || !image.brokers().keys().copied().any(is_restarting);
+            let reason = held_up.or_else(|| schedule.obstacle.clone());
             update.plan.message =
                 reason.unwrap_or_else(|| "partitions were added or reassigned outside the plan".to_owned());
             return None;
         }
-        let elections = backlog.elections.get_or_insert_with(|| final_elections(image, goal));
+        let elections = schedule.elections.get_or_insert_with(|| final_elections(image, goal));
         for key in elections.drain(elections.len().saturating_sub(MOVES_MAX)..) {
             update.elect(key);
         }
@@ -109,7 +109,7 @@ impl Executor {
             outcome = format!("{outcome}; {path} of broker {id} is empty and takes no new replicas");
             outcome.extend(metadata_warning(view.image, id, path).map(|warning| format!("; {warning}")));
         }
-        if let Some(obstacle) = &backlog.obstacle {
+        if let Some(obstacle) = &schedule.obstacle {
             outcome = format!("{outcome}, but {obstacle}");
         }
         update.change_state(PlanState::Done, "finished", &outcome);
@@ -121,9 +121,9 @@ impl Executor {
         let is_blocked = |planned: &PlanMove| !disks::has_room(view, &self.brokers, planned);
         let cancelled = update.plan.moves.extract_if(.., |started| is_blocked(started));
         update.request.cancel.extend(cancelled);
-        let mut queued = self.backlog.iter().flat_map(|backlog| &backlog.disk_moves);
+        let mut queued = self.schedule.iter().flat_map(|schedule| &schedule.disk_moves);
         if !update.request.cancel.is_empty() || queued.any(is_blocked) {
-            self.backlog = None;
+            self.schedule = None;
         }
         !update.request.cancel.is_empty()
     }
@@ -151,7 +151,7 @@ impl Executor {
 }
 
 /// Starts as many moves as the limits allow. Returns the first obstacle, other than those limits, that held up a move.
-fn start_moves(image: &Image, cluster: &Cluster, backlog: &Backlog, update: &mut Update) -> Option<String> {
+fn start_moves(image: &Image, cluster: &Cluster, schedule: &Schedule, update: &mut Update) -> Option<String> {
     let batch_bytes = match update.plan.rate {
         0 => BATCH_BYTES_MAX,
         rate => rate.saturating_mul(BATCH_SECONDS).min(BATCH_BYTES_MAX),
@@ -160,7 +160,7 @@ fn start_moves(image: &Image, cluster: &Cluster, backlog: &Backlog, update: &mut
     let within_brokers = update.plan.moves.iter().filter(|one| one.within_broker().is_some());
     let changing_disks: Vec<_> = within_brokers.map(PlanMove::key).collect();
     let mut held_up = None;
-    for planned in &backlog.moves {
+    for planned in &schedule.moves {
         let key = planned.key();
         let (Some(partition), Some(state)) = (cluster.partition(key), image.partition(key.topic, key.partition)) else {
             continue;

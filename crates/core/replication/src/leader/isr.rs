@@ -173,7 +173,7 @@ impl Leader {
     pub(super) fn judge_lateness(&mut self, ctx: &mut Context<'_>) {
         let now = ctx.now.moment;
         let settings = self.view.settings;
-        self.marks.prune(now, settings.lag_time_max);
+        self.lag_samples.prune(now, settings.lag_time_max);
         self.excuse_overloaded(ctx);
         for &node in &self.view.isr {
             let Some(peer) = self.peers.get(&node) else {
@@ -218,7 +218,7 @@ impl Leader {
     fn excuse_overloaded(&mut self, ctx: &Context<'_>) {
         let (now, lag_time_max) = (ctx.now.moment, self.view.settings.lag_time_max);
         let is_overloaded = |&&node: &&NodeId| {
-            !self.marks.reaches(self.level_of(ctx, node)) && self.paces.keeps_pace(now, node, lag_time_max)
+            !self.lag_samples.reaches(self.level_of(ctx, node)) && self.paces.keeps_pace(now, node, lag_time_max)
         };
         let next_check = |&node: &NodeId| {
             let times = if self.paces.is_congested(node) {
@@ -236,7 +236,7 @@ impl Leader {
     /// disks are stalled and removing one member would not help, so the leader waits much longer.
     fn behind_at(&self, node: NodeId, end_offset: Option<Offset>) -> Option<Moment> {
         let lag_time_max = self.view.settings.lag_time_max;
-        match self.marks.late_at(end_offset, lag_time_max) {
+        match self.lag_samples.late_at(end_offset, lag_time_max) {
             Some(behind) => Some(self.excused.get(&node).map_or(behind, |&until| until.max(behind))),
             None => Some(self.paces.waiting_since(node)? + lag_time_max.saturating_mul(PATIENCE_TIMES)),
         }
@@ -327,7 +327,7 @@ impl Leader {
         let log_start = peer.acked.and_then(|acked| acked.log_start);
         let is_candidate = active
             && end_offset >= self.epoch_start
-            && self.marks.reaches(Some(end_offset))
+            && self.lag_samples.reaches(Some(end_offset))
             && log_start.is_none_or(|log_start| log_start >= ctx.log.log_start);
         is_candidate.then_some(end_offset)
     }

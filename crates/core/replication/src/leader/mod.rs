@@ -37,7 +37,7 @@ use deletions::Deletion;
 use isr::Proposal;
 use mirroring::SourceStart;
 use pace::Paces;
-use peer::{LagMarks, Peer};
+use peer::{LagSamples, Peer};
 use produce::AckCondition;
 use subscriptions::refuse_subscription;
 use verification::Verifications;
@@ -63,7 +63,7 @@ pub(crate) struct Leader {
     late: BTreeSet<NodeId>,
     /// The ISR members that lag but keep pace with the others, and when each is checked again.
     excused: BTreeMap<NodeId, Moment>,
-    marks: LagMarks,
+    lag_samples: LagSamples,
     paces: Paces,
     window: Window,
     pub waiting: Waiting,
@@ -102,7 +102,7 @@ impl Leader {
             peers,
             late: BTreeSet::new(),
             excused: BTreeMap::new(),
-            marks: LagMarks::new(now, epoch_start),
+            lag_samples: LagSamples::new(now, epoch_start),
             paces: Paces::default(),
             window: Window::default(),
             waiting: Waiting::default(),
@@ -214,7 +214,7 @@ impl Leader {
     /// against the followers.
     pub fn restart_waits(&mut self, ctx: &Context<'_>) {
         let now = ctx.now.moment;
-        self.marks = LagMarks::new(now, ctx.log.written);
+        self.lag_samples = LagSamples::new(now, ctx.log.written);
         self.paces = Paces::default();
         self.late.clear();
         self.isolation = None;

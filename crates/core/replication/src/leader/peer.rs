@@ -124,8 +124,8 @@ impl Peer {
     }
 }
 
-/// How many marks the lag time is divided into. A follower is found late by up to one mark too late, never too early.
-const MARKS: u32 = 20;
+/// How many samples the lag time is divided into. A follower is found late by up to one sample too late, never too early.
+const SAMPLES: u32 = 20;
 
 /// A large batch, or a stall of all replicas at once, may take this many times `replica.lag.time.max.ms`. With
 /// the default, which is short to detect dead followers early, this is as long as Kafka's default allows any follower.
@@ -171,42 +171,42 @@ impl Receiving {
 
 /// The log end of the most advanced replica over the last `replica.lag.time.max.ms`.
 #[derive(Debug)]
-pub(crate) struct LagMarks {
+pub(crate) struct LagSamples {
     /// The log end at the start of the window; `None` while the window reaches back to before the leader epoch.
     base: Option<(Moment, Offset)>,
     /// Log ends, each with the moment from which it counts. Both rise. The last moment may be in the future.
-    marks: VecDeque<(Moment, Offset)>,
+    samples: VecDeque<(Moment, Offset)>,
 }
 
-impl LagMarks {
-    pub fn new(now: Moment, log_end: Offset) -> LagMarks {
-        LagMarks {
+impl LagSamples {
+    pub fn new(now: Moment, log_end: Offset) -> LagSamples {
+        LagSamples {
             base: None,
-            marks: VecDeque::from([(now, log_end)]),
+            samples: VecDeque::from([(now, log_end)]),
         }
     }
 
     /// Adds a log end, unless another replica has already reached it.
     pub fn note(&mut self, now: Moment, log_end: Offset, lag_time_max: Duration) {
-        let newest = self.marks.back().or(self.base.as_ref());
+        let newest = self.samples.back().or(self.base.as_ref());
         if newest.is_some_and(|&(_, end)| end >= log_end) {
             return;
         }
         self.prune(now, lag_time_max);
-        match self.marks.back_mut() {
+        match self.samples.back_mut() {
             Some((from, end)) if *from >= now => *end = log_end,
-            _ => self.marks.push_back((now + lag_time_max / MARKS, log_end)),
+            _ => self.samples.push_back((now + lag_time_max / SAMPLES, log_end)),
         }
     }
 
     /// Moves the start of the window forward.
     pub fn prune(&mut self, now: Moment, lag_time_max: Duration) {
-        while let Some(&(from, end)) = self.marks.front() {
+        while let Some(&(from, end)) = self.samples.front() {
             if from + lag_time_max > now {
                 break;
             }
             self.base = Some((from, end));
-            self.marks.pop_front();
+            self.samples.pop_front();
         }
     }
 
@@ -219,7 +219,7 @@ impl LagMarks {
     /// When a replica that stays at `acknowledged` falls, or fell, out of sync. `None` if it holds everything.
     pub fn late_at(&self, acknowledged: Option<Offset>, lag_time_max: Duration) -> Option<Moment> {
         let beyond = |&&(_, end): &&(Moment, Offset)| acknowledged.is_none_or(|offset| offset < end);
-        let first = self.base.iter().chain(&self.marks).find(beyond);
+        let first = self.base.iter().chain(&self.samples).find(beyond);
         first.map(|&(from, _)| from + lag_time_max)
     }
 }
@@ -236,19 +236,19 @@ mod tests {
 
     #[test]
     fn late_is_who_misses_what_is_older_than_the_window() {
-        let mut marks = LagMarks::new(at(0), Offset(10));
-        assert!(marks.reaches(None), "nobody is late before a window has passed");
-        assert_eq!(marks.late_at(None, LAG), Some(at(2000)));
-        assert_eq!(marks.late_at(Some(Offset(10)), LAG), None);
+        let mut samples = LagSamples::new(at(0), Offset(10));
+        assert!(samples.reaches(None), "nobody is late before a window has passed");
+        assert_eq!(samples.late_at(None, LAG), Some(at(2000)));
+        assert_eq!(samples.late_at(Some(Offset(10)), LAG), None);
 
-        marks.note(at(1000), Offset(20), LAG);
-        marks.note(at(1050), Offset(30), LAG);
-        assert_eq!(marks.late_at(Some(Offset(10)), LAG), Some(at(3100)));
+        samples.note(at(1000), Offset(20), LAG);
+        samples.note(at(1050), Offset(30), LAG);
+        assert_eq!(samples.late_at(Some(Offset(10)), LAG), Some(at(3100)));
 
-        marks.prune(at(2000), LAG);
-        assert!(!marks.reaches(None) && !marks.reaches(Some(Offset(9))) && marks.reaches(Some(Offset(10))));
-        marks.prune(at(3100), LAG);
-        assert!(!marks.reaches(Some(Offset(29))) && marks.reaches(Some(Offset(30))));
+        samples.prune(at(2000), LAG);
+        assert!(!samples.reaches(None) && !samples.reaches(Some(Offset(9))) && samples.reaches(Some(Offset(10))));
+        samples.prune(at(3100), LAG);
+        assert!(!samples.reaches(Some(Offset(29))) && samples.reaches(Some(Offset(30))));
     }
 
     #[test]
@@ -276,11 +276,11 @@ mod tests {
 
     #[test]
     fn the_window_is_bounded() {
-        let mut marks = LagMarks::new(at(0), Offset(0));
+        let mut samples = LagSamples::new(at(0), Offset(0));
         for ms in 1..100_000 {
-            marks.note(at(ms), Offset(ms as i64), LAG);
-            assert!(marks.marks.len() <= MARKS as usize + 2);
+            samples.note(at(ms), Offset(ms as i64), LAG);
+            assert!(samples.samples.len() <= SAMPLES as usize + 2);
         }
-        assert!(marks.reaches(Some(Offset(98_000))) && !marks.reaches(Some(Offset(97_000))));
+        assert!(samples.reaches(Some(Offset(98_000))) && !samples.reaches(Some(Offset(97_000))));
     }
 }

@@ -135,7 +135,7 @@ impl Leader {
         if let (Some(receiving), Some(end_offset)) = (&mut subscription.receiving, end_offset) {
             receiving.acknowledged(ctx.now.moment, end_offset, ctx.log.written);
         }
-        if self.late.contains(&acknowledge.follower) && self.marks.reaches(end_offset) {
+        if self.late.contains(&acknowledge.follower) && self.lag_samples.reaches(end_offset) {
             self.late.remove(&acknowledge.follower);
         }
     }

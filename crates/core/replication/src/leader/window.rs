@@ -80,14 +80,14 @@ impl Leader {
         }
     }
 
-    /// Updates the paces, the lag marks and the window after a step.
+    /// Updates the paces, the lag samples and the window after a step.
     pub(super) fn track_progress(&mut self, ctx: &Context<'_>) {
         let (now, lag_time_max) = (ctx.now.moment, self.view.settings.lag_time_max);
         for &node in &self.view.isr {
             match self.level_of(ctx, node) {
                 Some(end_offset) => {
                     self.paces.observe(now, node, end_offset, ctx.log.written, lag_time_max);
-                    self.marks.note(now, end_offset, lag_time_max);
+                    self.lag_samples.note(now, end_offset, lag_time_max);
                 }
                 None => self.paces.forget(node),
             }

@@ -35,7 +35,7 @@ use self::acquire::{Turn, Waiter};
 use self::dead_letters::Writer;
 use self::limits::Tally;
 use self::order::Order;
-use self::stall::Backlog;
+use self::stall::LastProgress;
 use self::store::{Phase, Store};
 use crate::window::{State, Window, length};
 use crate::{Counters, Effect, Event, Gauges, LogOffsets, Member, Refusal, RequestId, Settings};
@@ -66,7 +66,7 @@ pub struct SharePartition {
     turn: Option<Turn>,
     unconfirmed: VecDeque<Unconfirmed>,
     dead_letter_writer: Writer,
-    backlog: Option<Backlog>,
+    last_progress: Option<LastProgress>,
     counters: Counters,
 }
 
@@ -88,7 +88,7 @@ impl SharePartition {
             turn: None,
             unconfirmed: VecDeque::new(),
             dead_letter_writer: Writer::Idle,
-            backlog: None,
+            last_progress: None,
             counters: Counters::default(),
         }
     }
@@ -254,7 +254,7 @@ impl SharePartition {
         self.window.normalize();
         self.count_records();
         self.track_due();
-        self.track_backlog();
+        self.track_progress();
         self.confirm(effects);
         // The write goes first, so that it is under way while the shell reads.
         self.send_to_store(effects);

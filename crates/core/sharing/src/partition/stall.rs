@@ -15,7 +15,7 @@ const LOCK_DURATIONS_MAX: u32 = 2;
 
 /// The partition has unfinished records, but none was deliverable or finished after `since`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Backlog {
+pub(super) struct LastProgress {
     /// The start offset plus the number of finished offsets above it.
     finished: Offset,
     since: Moment,
@@ -31,7 +31,7 @@ impl SharePartition {
         {
             return Some(Stall::Coordinator);
         }
-        let waited = self.now.since(self.backlog?.since);
+        let waited = self.now.since(self.last_progress?.since);
         if waited < self.settings.lock_duration * LOCK_DURATIONS_MAX {
             return None;
         }
@@ -51,13 +51,16 @@ impl SharePartition {
         matches!(oldest.state, State::Locked { .. }).then_some(Stall::InFlightLimit(oldest.offsets.start))
     }
 
-    pub(super) fn track_backlog(&mut self) {
+    pub(super) fn track_progress(&mut self) {
         let spans = self.window.spans.iter().filter(|span| span.state == State::Finished);
         let finished = spans.fold(self.window.start, |sum, span| plus(sum, length(&span.offsets)));
         if !self.is_started() || finished >= self.log.high_watermark || self.deliverable().is_some() {
-            self.backlog = None;
-        } else if self.backlog.is_none_or(|backlog| backlog.finished != finished) {
-            self.backlog = Some(Backlog {
+            self.last_progress = None;
+        } else if self
+            .last_progress
+            .is_none_or(|last_progress| last_progress.finished != finished)
+        {
+            self.last_progress = Some(LastProgress {
                 finished,
                 since: self.now,
             });

@@ -82,12 +82,12 @@ impl Partitions {
         let (image, mut moves) = (self.image(), Vec::new());
         for (partition, broker, target) in image.directory_targets() {
             if broker == self.node() && self.directory_of(partition).is_some_and(|id| id != target.directory) {
-                let backlog = self.shared.moves.progress.lock().get(&partition).copied();
+                let progress = self.shared.moves.progress.lock().get(&partition).copied();
                 moves.push(DirectoryMoveStatus {
                     partition,
                     target: target.directory,
-                    copied_bytes: backlog.map_or(0, |backlog| backlog.copied_bytes),
-                    lag: backlog.map(|backlog| backlog.missing_offsets),
+                    copied_bytes: progress.map_or(0, |progress| progress.copied_bytes),
+                    lag: progress.map(|progress| progress.missing_offsets),
                 });
             }
         }

@@ -15,8 +15,8 @@
 //!
 //! Dedicated controllers have the same levels, but accept changes while any space remains.
 
-mod marks;
 mod reserve;
+mod thresholds;
 mod watch;
 
 use std::io;
@@ -28,8 +28,8 @@ use klamm_log::Disk;
 use parking_lot::Mutex;
 use tokio::sync::watch::{Receiver, Sender};
 
-pub use marks::{Level, Marks};
 use reserve::Reserve;
+pub use thresholds::{Level, Thresholds};
 pub use watch::{INTERVAL, User, Watch, keep};
 
 /// Only `klamm dev` has it set.
@@ -43,7 +43,7 @@ pub fn pretend_full(is_full: bool) {
 /// How the free space is watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpaceConfig {
-    pub marks: Marks,
+    pub thresholds: Thresholds,
     /// The size of the reserve. It is at most a fiftieth of the disk.
     pub reserve_bytes: u64,
 }
@@ -52,7 +52,7 @@ pub struct SpaceConfig {
 impl SpaceConfig {
     /// For the small disks of tests.
     pub const SMALL: SpaceConfig = SpaceConfig {
-        marks: Marks {
+        thresholds: Thresholds {
             low: 1 << 20,
             full: 1 << 20,
             read_only: 1 << 20,
@@ -68,7 +68,7 @@ pub struct Room {
     pub capacity: u64,
     /// Free bytes, without the reserve.
     pub available: u64,
-    pub marks: Marks,
+    pub thresholds: Thresholds,
 }
 
 impl Room {
@@ -78,10 +78,10 @@ impl Room {
             level: self.level.min(other.level),
             capacity: self.capacity.saturating_add(other.capacity),
             available: self.available.saturating_add(other.available),
-            marks: Marks {
-                low: self.marks.low.saturating_add(other.marks.low),
-                full: self.marks.full.saturating_add(other.marks.full),
-                read_only: self.marks.read_only.saturating_add(other.marks.read_only),
+            thresholds: Thresholds {
+                low: self.thresholds.low.saturating_add(other.thresholds.low),
+                full: self.thresholds.full.saturating_add(other.thresholds.full),
+                read_only: self.thresholds.read_only.saturating_add(other.thresholds.read_only),
             },
         }
     }
@@ -140,7 +140,7 @@ impl Space {
             level: self.level(),
             capacity,
             available: self.available.load(Ordering::Relaxed),
-            marks: self.config.marks.on(capacity),
+            thresholds: self.config.thresholds.on(capacity),
         }
     }
 
@@ -154,7 +154,7 @@ impl Space {
         }
         // Space that the reserve still needs must not be used for anything else.
         let available = found.available.saturating_sub(reserve.missing());
-        let level = self.config.marks.on(found.capacity).level(self.level(), available);
+        let level = self.config.thresholds.on(found.capacity).level(self.level(), available);
         // The reserve must be there before appends begin again. If this fails, the next check tries again.
         let allocated = if level < Level::ReadOnly {
             reserve.allocate()
@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     const CONFIG: SpaceConfig = SpaceConfig {
-        marks: Marks {
+        thresholds: Thresholds {
             low: 1 << 30,
             full: 1 << 30,
             read_only: 1 << 30,
@@ -196,7 +196,7 @@ mod tests {
         reserve_bytes: 1 << 30,
     };
 
-    /// A disk of 10,000 bytes with a directory; the marks lie at 2000, 1000 and 500 bytes, the reserve has 200.
+    /// A disk of 10,000 bytes with a directory; the thresholds lie at 2000, 1000 and 500 bytes, the reserve has 200.
     fn disk() -> Arc<SimDisk> {
         let disk = SimDisk::new();
         disk.set_capacity(Some(10_000));

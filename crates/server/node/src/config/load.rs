@@ -279,12 +279,12 @@ pub(super) fn check_together(config: &NodeConfig) -> Result<(), ConfigError> {
             "controllers is not set: name the voters, as in controllers = [\"1@10.0.0.1:9190\"]".into(),
         );
     }
-    let marks = [
+    let thresholds = [
         config.disk_low_bytes,
         config.disk_full_bytes,
         config.disk_read_only_bytes,
     ];
-    if !marks.is_sorted_by(|more, less| more >= less) {
+    if !thresholds.is_sorted_by(|more, less| more >= less) {
         return inconsistent(
             "disk_low_bytes must be at least disk_full_bytes, which must be at least disk_read_only_bytes".into(),
         );

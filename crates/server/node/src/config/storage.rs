@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use klamm_broker::space::{Marks, SpaceConfig};
+use klamm_broker::space::{SpaceConfig, Thresholds};
 use klamm_broker::tier::{Limits, TierConfig};
 use klamm_bucket::{BadUrl, Buckets, Credentials, Encryption, OpenError, Settings, Url};
 use klamm_security::Secret;
@@ -39,7 +39,7 @@ impl NodeConfig {
 
     pub(crate) fn space_config(&self) -> SpaceConfig {
         SpaceConfig {
-            marks: Marks {
+            thresholds: Thresholds {
                 low: self.disk_low_bytes,
                 full: self.disk_full_bytes,
                 read_only: self.disk_read_only_bytes,

@@ -20,7 +20,7 @@ use super::*;
 use crate::open::{Opening, open};
 use crate::producer_tests::{NAME, NOW, abort, in_transaction};
 use crate::tests::{PARTITION, plain};
-use crate::{Marks, delete_expired, log_config_for};
+use crate::{CheckpointOffsets, delete_expired, log_config_for};
 
 const EPOCH: LeaderEpoch = LeaderEpoch(2);
 const ALL: usize = 1 << 20;
@@ -40,11 +40,11 @@ struct Leader {
     replica: Replica,
 }
 
-fn start(disk: &SimDisk, config: &LogConfig, marks: Option<Marks>) -> (Log, OpenedLog) {
+fn start(disk: &SimDisk, config: &LogConfig, checkpoint: Option<CheckpointOffsets>) -> (Log, OpenedLog) {
     let opening = Opening {
         disk: Arc::new(disk.clone()),
         config: config.clone(),
-        marks,
+        checkpoint,
         clean_stop: false,
         now: NOW,
         journals: Vec::new(),
@@ -78,7 +78,7 @@ impl Leader {
         let (log, opened) = start(
             &disk,
             config,
-            Some(Marks {
+            Some(CheckpointOffsets {
                 recovery_point: log.log_end_offset(),
                 high_watermark: Offset(high_watermark),
                 log_start: Offset(0),

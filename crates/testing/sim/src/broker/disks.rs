@@ -5,7 +5,7 @@ use std::fmt;
 use klamm_invariants::core_orderings;
 use klamm_log::{AppendError, Log, LogConfig, Read, ReadError};
 use klamm_partition::set_aside::Protection;
-use klamm_partition::{Marks, Truncation, TruncationError, fault_of};
+use klamm_partition::{CheckpointOffsets, Truncation, TruncationError, fault_of};
 use klamm_record::{AbortedTransaction, Batch, CheckRules};
 use klamm_replication::{AppendId, Event, Role};
 use klamm_types::{LogStartOffset, Offset};
@@ -108,11 +108,11 @@ impl World {
 
     /// Writes the checkpoints with this log start, or tries again later.
     pub(super) fn log_start_done(&mut self, here: &mut Here<'_>, log_start: LogStartOffset) {
-        let Some(marks) = Marks::of(&here.own.replica, &here.own.log) else {
+        let Some(checkpoint) = CheckpointOffsets::of(&here.own.replica, &here.own.log) else {
             return;
         };
         let checkpoints = &here.own.data.checkpoints;
-        checkpoints.update(here.own.named.id, marks);
+        checkpoints.update(here.own.named.id, checkpoint);
         match checkpoints.write() {
             Ok(()) => {
                 here.own.stores_log_start = false;
@@ -132,8 +132,8 @@ impl World {
             if !here.has_log() {
                 return;
             }
-            if let Some(marks) = Marks::of(&here.own.replica, &here.own.log) {
-                here.own.data.checkpoints.update(here.own.named.id, marks);
+            if let Some(checkpoint) = CheckpointOffsets::of(&here.own.replica, &here.own.log) {
+                here.own.data.checkpoints.update(here.own.named.id, checkpoint);
             }
             if world.rng.per_mille(100) {
                 world.feed(here, Event::FlushDue);

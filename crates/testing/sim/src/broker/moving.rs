@@ -115,7 +115,7 @@ impl World {
         }
         let rate = broker.image.directory_move_rate(own.named.id, broker.node);
         Some(Outlook {
-            missing_bytes: moving.future.as_ref()?.backlog(&own.log.snapshot()).missing_bytes * SCALE,
+            missing_bytes: moving.future.as_ref()?.progress(&own.log.snapshot()).missing_bytes * SCALE,
             free_bytes: if broker.is_full { 0 } else { u64::MAX },
             bytes_per_second: Some(rate.map_or(RATE_MAX, |rate| rate.min(RATE_MAX))),
             is_quiet: own.compaction != Compaction::UnderWay

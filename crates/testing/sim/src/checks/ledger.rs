@@ -51,7 +51,7 @@ pub struct Ledger {
     /// The batches that were committed, including the lost ones.
     pub ever_committed: Vec<Placed>,
     pub leaders: SingleLeaderPerEpoch,
-    pub marks: HighWatermarkMonotonic,
+    pub high_watermarks: HighWatermarkMonotonic,
     pub front: FrontKept,
     complete: LeaderCompleteness,
     log: LogMatching,

@@ -85,7 +85,7 @@ impl Checks<'_> {
             && let Ok(latest) = replica.latest_offset_answer(Isolation::ReadUncommitted)
         {
             let told = self.ledgers[here.partition]
-                .marks
+                .high_watermarks
                 .told(latest.leader_epoch, latest.offset);
             self.hold(told);
         }

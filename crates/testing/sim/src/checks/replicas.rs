@@ -84,7 +84,9 @@ impl Checks<'_> {
         let replica = &here.own.replica;
         let high_watermark = replica.high_watermark();
         if let Role::Leader { leader_epoch } = replica.role() {
-            let leads = self.ledgers[here.partition].marks.leads(leader_epoch, high_watermark);
+            let leads = self.ledgers[here.partition]
+                .high_watermarks
+                .leads(leader_epoch, high_watermark);
             self.hold(leads.map_err(|broken| broken.at(here.replica_id())));
             let (node, log_start) = (self.brokers[here.broker].node, here.own.log_start());
             if self.is_current(here) {

@@ -91,7 +91,7 @@ pub struct Node {
     delivered: u64,
     is_stopped: bool,
     /// Events that arrived while it was stopped.
-    backlog: Vec<Event>,
+    queued: Vec<Event>,
 }
 
 /// The log and the controllers that use it.
@@ -200,7 +200,7 @@ impl Metadata {
             delivered: metadata.entries_count(),
             planner: Executor::default(),
             is_stopped: false,
-            backlog: Vec::new(),
+            queued: Vec::new(),
         };
         metadata.nodes = (0..CONTROLLERS).map(node).collect();
         metadata.first_image = metadata.image.clone();

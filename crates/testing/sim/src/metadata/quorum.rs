@@ -100,7 +100,7 @@ impl World {
     pub(super) fn reach_controller(&mut self, node: usize, event: Event) {
         let known = &mut self.controller.nodes[node];
         if known.is_stopped {
-            known.backlog.push(event)
+            known.queued.push(event)
         } else {
             self.step_controller(node, event)
         }
@@ -241,7 +241,7 @@ impl World {
     fn controller_back(&mut self, node: usize) {
         let known = &mut self.controller.nodes[node];
         known.is_stopped = false;
-        for event in std::mem::take(&mut known.backlog) {
+        for event in std::mem::take(&mut known.queued) {
             self.step_controller(node, event);
         }
     }

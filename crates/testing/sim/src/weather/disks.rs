@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_log::Disk;
 use klamm_log::disk::read_small;
 use klamm_log::disk::sim::{Effect, Fault, Operation};
-use klamm_partition::Marks;
+use klamm_partition::CheckpointOffsets;
 use klamm_record::BatchHeader;
 use klamm_replication::event::DeleteRecords;
 use klamm_replication::{Event, Role};
@@ -219,11 +219,11 @@ impl World {
             return;
         }
         let checkpoints = &own.data.checkpoints;
-        let marks = Marks {
+        let checkpoint = CheckpointOffsets {
             recovery_point: end,
             ..checkpoints.get(own.named.id).unwrap_or_default()
         };
-        checkpoints.update(own.named.id, marks);
+        checkpoints.update(own.named.id, checkpoint);
         if checkpoints.write().is_err() {
             return;
         }

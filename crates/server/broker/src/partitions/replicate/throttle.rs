@@ -67,8 +67,10 @@ fn timer_fired(shared: &Arc<Shared>, due: Moment) {
 
 /// Granted bytes may still arrive after a pause for low disk space, so all grants together must fit above the full mark.
 fn grant_bytes_max(shared: &Shared) -> u64 {
-    let marks = shared.working().map(|directory| directory.space.room().marks);
-    let narrowest = marks.map(|marks| marks.low.saturating_sub(marks.full)).min();
+    let thresholds = shared.working().map(|directory| directory.space.room().thresholds);
+    let narrowest = thresholds
+        .map(|thresholds| thresholds.low.saturating_sub(thresholds.full))
+        .min();
     let margin = narrowest.unwrap_or(0) / 2 / shared.hosting.roles.count().max(1) as u64;
     let credit = shared.config.limits.credit_bytes;
     credit.min(margin.max(GRANT_LIMIT_BYTES_MIN))

@@ -152,7 +152,7 @@ impl Context {
         Arc::clone(&self.shared.workers.inboxes()[self.index])
     }
 
-    /// Notes that the partition's marks have changed, so that the next checkpoint includes them.
+    /// Notes that the partition's checkpoint offsets have changed, so that the next checkpoint includes them.
     pub fn touch(&mut self, hosted: &mut Hosted) {
         if !hosted.touched {
             hosted.touched = true;

@@ -112,7 +112,7 @@ impl Directory {
     pub fn spare_bytes(&self) -> u64 {
         let room = self.space.room();
         match room.level {
-            Level::Ample => room.available.saturating_sub(room.marks.low),
+            Level::Ample => room.available.saturating_sub(room.thresholds.low),
             Level::Low | Level::Full | Level::ReadOnly => 0,
         }
     }

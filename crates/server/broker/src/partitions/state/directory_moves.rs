@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Instant;
 
-use klamm_log::{CopyBacklog, Log};
+use klamm_log::{CopyProgress, Log};
 use klamm_metadata::image::DirectoryTarget;
 use klamm_types::TopicPartition;
 use parking_lot::Mutex;
@@ -27,7 +27,7 @@ pub(crate) struct DirectoryMoves {
     pub arrivals: Mutex<HashMap<TopicPartition, Arrival>>,
     pub throttle: Mutex<Turns<TopicPartition>>,
     /// The copies that have begun.
-    pub progress: Mutex<BTreeMap<TopicPartition, CopyBacklog>>,
+    pub progress: Mutex<BTreeMap<TopicPartition, CopyProgress>>,
 }
 
 impl Default for DirectoryMoves {

@@ -11,7 +11,7 @@ use foldhash::HashMap;
 use klamm_hosting::NamedPartition;
 use klamm_log::{DiskError, Log, LogConfig};
 use klamm_partition::worker::{self, Backlog, Compaction, Truncations};
-use klamm_partition::{Logs, Marks};
+use klamm_partition::{CheckpointOffsets, Logs};
 use klamm_replication::event::ReplicaBatches;
 use klamm_replication::{MirrorAction, PartitionView, Replica, RequestId, SubscriptionNumber};
 use klamm_types::{ErrorCode, LeaderEpoch, Moment, NodeId, Timestamp, TopicPartition};
@@ -222,9 +222,9 @@ impl Hosted {
         }
     }
 
-    /// The partition's marks for the checkpoint files; `None` if the older ones must stay.
-    pub fn marks(&self, log: &Log) -> Option<Marks> {
-        Marks::of(&self.replica, log)
+    /// The partition's checkpoint offsets for the checkpoint files; `None` if the older ones must stay.
+    pub fn checkpoint(&self, log: &Log) -> Option<CheckpointOffsets> {
+        CheckpointOffsets::of(&self.replica, log)
     }
 
     pub fn status(&self, log: Option<&Log>) -> PartitionStatus {

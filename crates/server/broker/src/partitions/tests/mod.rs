@@ -1,6 +1,7 @@
 //! The data path as a whole: real logs on temporary directories, real gRPC on loopback, metadata made by hand.
 
 mod asking;
+mod checkpoints;
 mod deletions;
 mod disks;
 mod faults;
@@ -8,7 +9,6 @@ mod fetches;
 mod full;
 mod gated;
 pub(crate) mod harness;
-mod marks;
 mod mirroring;
 mod moves;
 mod orders;

@@ -102,7 +102,7 @@ fn usable_space(shared: &Shared, directory: &Directory) -> u64 {
     let room = directory.space.room();
     // The housekeeper's last measurement does not include the files of the previous run.
     let measured = directory.data.disk.space(&directory.data.path);
-    room.marks
+    room.thresholds
         .for_compaction(measured.map_or(room.available, |space| space.available))
         / shared.config.capacity.compaction_threads as u64
 }

@@ -15,8 +15,8 @@ use crate::space::{self, Level, User, Watch};
 
 /// How often logs are checked for compaction. Short, for the sake of topics that keep tombstones only for moments.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the housekeeper waits for workers to hand over their marks.
-const MARKS_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long the housekeeper waits for workers to hand over their checkpoint offsets.
+const CHECKPOINTS_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often expired segments are looked for while the disk is full.
 const RETENTION_INTERVAL_FULL: Duration = Duration::from_secs(5);
 
@@ -47,7 +47,7 @@ pub(crate) fn keep_house(shared: &Arc<Shared>, directory: &Directory, stopped: &
         look_at_the_room(shared, directory, &mut watch, &mut due);
         throttle::space_measured(shared, directory);
         if is_due(&mut due.checkpoint, shared.config.checkpoint_interval) {
-            gather_marks(shared, directory);
+            gather_checkpoints(shared, directory);
             deletions::write(shared, directory);
         }
         if due.set_aside <= Instant::now() {
@@ -123,8 +123,8 @@ fn look_at_the_room(shared: &Shared, directory: &Directory, watch: &mut Watch, d
     }
 }
 
-/// Asks every worker of the directory for the marks of the partitions it has written to, and waits at most `MARKS_WAIT_MAX` for them.
-fn gather_marks(shared: &Shared, directory: &Directory) {
+/// Asks every worker of the directory for the checkpoint offsets of the partitions it has written to, and waits at most `CHECKPOINTS_WAIT_MAX` for them.
+fn gather_checkpoints(shared: &Shared, directory: &Directory) {
     let (guard, done) = applying_for_thread();
     shared
         .workers
@@ -132,5 +132,5 @@ fn gather_marks(shared: &Shared, directory: &Directory) {
             applying: Arc::clone(&guard),
         });
     drop(guard);
-    let _ = done.recv_timeout(MARKS_WAIT_MAX);
+    let _ = done.recv_timeout(CHECKPOINTS_WAIT_MAX);
 }

@@ -8,7 +8,7 @@ use crate::partitions::state::command::Applying;
 use crate::partitions::state::hosted::Slot;
 
 impl Worker {
-    /// Hands the partitions' marks to the checkpoints, and has the cores flush the rest so that recovery points
+    /// Hands the partitions' checkpoint offsets to the checkpoints, and has the cores flush the rest so that recovery points
     /// advance. Partitions that were not touched since the last call will close their files.
     pub(super) fn checkpoint(&mut self, _applying: Applying) {
         self.producers.sweep(&mut self.slots, &self.ctx);
@@ -29,8 +29,8 @@ impl Worker {
             hosted.touched = false;
             log.set_cache_demand(self.ctx.cache_demand(hosted));
             log.expire_tail(self.ctx.now.wall);
-            if let Some(marks) = hosted.marks(log) {
-                self.ctx.directory.data.checkpoints.update(hosted.id, marks);
+            if let Some(checkpoint) = hosted.checkpoint(log) {
+                self.ctx.directory.data.checkpoints.update(hosted.id, checkpoint);
             }
             if hosted.replica.flushed() < hosted.replica.log_end() {
                 self.feed(partition, Event::FlushDue);

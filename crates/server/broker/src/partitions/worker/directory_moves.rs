@@ -205,10 +205,10 @@ impl Worker {
                 target: Arc::clone(&moving.target),
             });
         }
-        let backlog = moving.future.as_mut()?.replica().backlog(&log.snapshot());
-        shared.moves.progress.lock().insert(partition, backlog);
+        let progress = moving.future.as_mut()?.replica().progress(&log.snapshot());
+        shared.moves.progress.lock().insert(partition, progress);
         let free_bytes = moving.target.spare_bytes();
-        let lacks_space = backlog.missing_bytes >= free_bytes;
+        let lacks_space = progress.missing_bytes >= free_bytes;
         if !std::mem::replace(&mut moving.lacks_space, lacks_space) && lacks_space {
             let path = moving.target.data.path.display();
             tracing::warn!(partition = &*hosted.name, %path, "a move waits until its target directory has more space");
@@ -219,7 +219,7 @@ impl Worker {
         let changes_mark = Arc::strong_count(&hosted.mark_gate) > 1;
         let changes_files = hosted.compaction == Compaction::UnderWay || hosted.truncations.unfinished().is_some();
         Some(Outlook {
-            missing_bytes: backlog.missing_bytes,
+            missing_bytes: progress.missing_bytes,
             free_bytes,
             bytes_per_second: rate(shared, partition),
             is_quiet: !(stores_log_start || changes_mark || changes_files),

@@ -108,8 +108,8 @@ impl Worker {
         };
         let shared = &self.ctx.shared;
         let clean_since = shared.hosting.image.load().clean_since(partition);
-        let marks = self.ctx.directory.space.room().marks;
-        let protection = Protection::of(&hosted.replica, clean_since, marks.read_only);
+        let thresholds = self.ctx.directory.space.room().thresholds;
+        let protection = Protection::of(&hosted.replica, clean_since, thresholds.read_only);
         let (data, inbox, named) = (Arc::clone(&self.ctx.directory.data), self.ctx.inbox(), hosted.named());
         self.slots
             .insert(partition, Slot::Truncating(hosted, Waiting::default()));

@@ -36,8 +36,10 @@ pub(crate) fn complete(hosted: &mut Hosted, request: RequestId, result: Result<L
 /// Stores the log start of a partition on a background thread.
 pub(crate) fn store(ctx: &Context, hosted: &Hosted, log: &Log, log_start: LogStartOffset) {
     // The core of a log that has failed is about to stop.
-    let Some(marks) = hosted.marks(log) else { return };
-    ctx.directory.data.checkpoints.update(hosted.id, marks);
+    let Some(checkpoint) = hosted.checkpoint(log) else {
+        return;
+    };
+    ctx.directory.data.checkpoints.update(hosted.id, checkpoint);
     ctx.directory.log_starts.0.lock().push((hosted.id, log_start));
     let (shared, directory) = (Arc::clone(&ctx.shared), Arc::clone(&ctx.directory));
     ctx.directory.threads.background.submit_owed(move || {

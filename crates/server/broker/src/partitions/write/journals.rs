@@ -37,7 +37,7 @@ pub(crate) fn prepare(shared: &Arc<Shared>, directory: &Arc<Directory>, journal:
     let bytes = shared.config.journal_bytes.min(room.capacity / share);
     let has_room = room.available
         >= room
-            .marks
+            .thresholds
             .low
             .saturating_add(bytes.saturating_mul(count(shared, directory) as u64));
     let (shared, here) = (Arc::clone(shared), Arc::clone(directory));

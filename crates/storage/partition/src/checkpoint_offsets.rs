@@ -4,48 +4,48 @@ use klamm_log::Log;
 use klamm_replication::Replica;
 use klamm_types::Offset;
 
-/// The marks of one partition. All are lower bounds: older marks are safe, but cost time at the next start.
+/// The offsets of one partition. All are lower bounds: older offsets are safe, but cost time at the next start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Marks {
+pub struct CheckpointOffsets {
     /// Everything below was flushed; recovery may truncate only above.
     pub recovery_point: Offset,
     pub high_watermark: Offset,
     pub log_start: Offset,
 }
 
-impl Marks {
-    /// The marks of a running replica. `None` if its log has failed: what the disk holds is then uncertain, for example
-    /// after a truncation that failed, so the older marks must stay.
-    pub fn of(replica: &Replica, log: &Log) -> Option<Marks> {
-        log.failure().is_none().then(|| Marks {
+impl CheckpointOffsets {
+    /// The offsets of a running replica. `None` if its log has failed: what the disk holds is then uncertain, for example
+    /// after a truncation that failed, so the older offsets must stay.
+    pub fn of(replica: &Replica, log: &Log) -> Option<CheckpointOffsets> {
+        log.failure().is_none().then(|| CheckpointOffsets {
             recovery_point: log.flushed_offset(),
             high_watermark: replica.high_watermark().into(),
             log_start: replica.log_start().into(),
         })
     }
 
-    /// The marks for a log that recovery found to end at `end`. The recovery point stays: if it lies above the end, the
+    /// The offsets for a log that recovery found to end at `end`. The recovery point stays: if it lies above the end, the
     /// log is damaged, and the next start must detect that too.
-    pub fn found(self, end: Offset) -> Marks {
-        Marks {
+    pub fn found(self, end: Offset) -> CheckpointOffsets {
+        CheckpointOffsets {
             high_watermark: self.high_watermark.min(end),
             log_start: self.log_start.min(end),
             ..self
         }
     }
 
-    /// The higher of each two marks.
-    pub fn max(self, other: Marks) -> Marks {
-        Marks {
+    /// The higher of each two offsets.
+    pub fn max(self, other: CheckpointOffsets) -> CheckpointOffsets {
+        CheckpointOffsets {
             recovery_point: self.recovery_point.max(other.recovery_point),
             high_watermark: self.high_watermark.max(other.high_watermark),
             log_start: self.log_start.max(other.log_start),
         }
     }
 
-    /// The marks for a log that is truncated to `to`.
-    pub fn truncate(self, to: Offset) -> Marks {
-        Marks {
+    /// The offsets for a log that is truncated to `to`.
+    pub fn truncate(self, to: Offset) -> CheckpointOffsets {
+        CheckpointOffsets {
             recovery_point: self.recovery_point.min(to),
             ..self.found(to)
         }

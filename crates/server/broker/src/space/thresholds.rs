@@ -29,24 +29,24 @@ impl Level {
 
 /// The free bytes below which each level begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Marks {
+pub struct Thresholds {
     pub low: u64,
     pub full: u64,
     pub read_only: u64,
 }
 
-impl Marks {
-    /// The marks for a disk of this size: at most a fifth, a tenth and a twentieth of it, so that small disks can be
+impl Thresholds {
+    /// The thresholds for a disk of this size: at most a fifth, a tenth and a twentieth of it, so that small disks can be
     /// used at all.
-    pub fn on(self, capacity: u64) -> Marks {
-        Marks {
+    pub fn on(self, capacity: u64) -> Thresholds {
+        Thresholds {
             low: self.low.min(capacity / 5),
             full: self.full.min(capacity / 10),
             read_only: self.read_only.min(capacity / 20),
         }
     }
 
-    /// The space that a compaction run may fill with new files: three quarters of the way to the next mark that refuses
+    /// The space that a compaction run may fill with new files: three quarters of the way to the next threshold that refuses
     /// writes. The last quarter is left to producers.
     pub fn for_compaction(self, available: u64) -> u64 {
         let next = if available >= self.full {
@@ -62,11 +62,11 @@ impl Marks {
         end_of(self.low).saturating_sub(available)
     }
 
-    /// The level for this much free space. A level ends only an eighth above its mark, so that it does not change with
+    /// The level for this much free space. A level ends only an eighth above its threshold, so that it does not change with
     /// every segment.
     pub fn level(self, before: Level, available: u64) -> Level {
-        let below = |level: Level, mark: u64| {
-            let end = if before >= level { end_of(mark) } else { mark };
+        let below = |level: Level, threshold: u64| {
+            let end = if before >= level { end_of(threshold) } else { threshold };
             available < end
         };
         if below(Level::ReadOnly, self.read_only) {
@@ -81,15 +81,15 @@ impl Marks {
     }
 }
 
-fn end_of(mark: u64) -> u64 {
-    mark + mark / 8
+fn end_of(threshold: u64) -> u64 {
+    threshold + threshold / 8
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const MARKS: Marks = Marks {
+    const THRESHOLDS: Thresholds = Thresholds {
         low: 800,
         full: 400,
         read_only: 80,
@@ -106,37 +106,37 @@ mod tests {
             (79, Level::ReadOnly),
             (0, Level::ReadOnly),
         ] {
-            assert_eq!(MARKS.level(Level::Ample, available), level, "{available}");
+            assert_eq!(THRESHOLDS.level(Level::Ample, available), level, "{available}");
         }
     }
 
     #[test]
     fn a_level_ends_an_eighth_above_its_mark() {
-        assert_eq!(MARKS.level(Level::ReadOnly, 89), Level::ReadOnly);
-        assert_eq!(MARKS.level(Level::ReadOnly, 90), Level::Full);
-        assert_eq!(MARKS.level(Level::ReadOnly, 449), Level::Full);
-        assert_eq!(MARKS.level(Level::Full, 449), Level::Full);
-        assert_eq!(MARKS.level(Level::Full, 450), Level::Low);
-        assert_eq!(MARKS.level(Level::Low, 899), Level::Low);
-        assert_eq!(MARKS.level(Level::ReadOnly, 900), Level::Ample);
+        assert_eq!(THRESHOLDS.level(Level::ReadOnly, 89), Level::ReadOnly);
+        assert_eq!(THRESHOLDS.level(Level::ReadOnly, 90), Level::Full);
+        assert_eq!(THRESHOLDS.level(Level::ReadOnly, 449), Level::Full);
+        assert_eq!(THRESHOLDS.level(Level::Full, 449), Level::Full);
+        assert_eq!(THRESHOLDS.level(Level::Full, 450), Level::Low);
+        assert_eq!(THRESHOLDS.level(Level::Low, 899), Level::Low);
+        assert_eq!(THRESHOLDS.level(Level::ReadOnly, 900), Level::Ample);
     }
 
     #[test]
-    fn small_disks_have_smaller_marks() {
-        let small = MARKS.on(1000);
+    fn small_disks_have_smaller_thresholds() {
+        let small = THRESHOLDS.on(1000);
         assert_eq!((small.low, small.full, small.read_only), (200, 100, 50));
-        assert_eq!(MARKS.on(1 << 40), MARKS);
+        assert_eq!(THRESHOLDS.on(1 << 40), THRESHOLDS);
     }
 
     #[test]
     fn compaction_stays_above_the_next_mark() {
-        let marks = Marks {
+        let thresholds = Thresholds {
             low: 2000,
             full: 1000,
             read_only: 500,
         };
         assert_eq!(
-            [5000, 1000, 900, 400].map(|free| marks.for_compaction(free)),
+            [5000, 1000, 900, 400].map(|free| thresholds.for_compaction(free)),
             [3000, 0, 300, 0]
         );
     }

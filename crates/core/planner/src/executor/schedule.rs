@@ -18,7 +18,7 @@ use crate::layout::{self, Broker, Cluster, Move, Partition, Reason, Role};
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(super) struct Backlog {
+pub(super) struct Schedule {
     plan: i64,
     computed: Moment,
     brokers: Vec<Broker>,
@@ -36,8 +36,8 @@ pub(super) struct Backlog {
     pub elections: Option<Vec<TopicPartition>>,
 }
 
-impl Backlog {
-    pub fn compute(view: &View<'_>, cluster: &Cluster, plan: &Plan) -> Backlog {
+impl Schedule {
+    pub fn compute(view: &View<'_>, cluster: &Cluster, plan: &Plan) -> Schedule {
         let goal = Goal::of(plan);
         let layout = layout::plan(cluster, goal.scope());
         let obstacle = layout
@@ -69,7 +69,7 @@ impl Backlog {
         }
         let stuck = stuck_replica(view.image, cluster, goal);
         warnings.extend(stuck.clone());
-        Backlog {
+        Schedule {
             plan: plan.id,
             computed: view.now,
             brokers: cluster.brokers.clone(),
@@ -83,24 +83,24 @@ impl Backlog {
         }
     }
 
-    /// Brings the backlog in `slot` up to date.
+    /// Brings the schedule in `slot` up to date.
     pub fn refresh<'a>(
-        slot: &'a mut Option<Backlog>,
+        slot: &'a mut Option<Schedule>,
         view: &View<'_>,
         cluster: &Cluster,
         plan: &Plan,
-    ) -> &'a mut Backlog {
-        slot.take_if(|backlog| backlog.plan != plan.id || backlog.is_outdated(view, cluster));
-        let backlog = slot.get_or_insert_with(|| Backlog::compute(view, cluster, plan));
-        backlog.moves.retain(|planned| {
+    ) -> &'a mut Schedule {
+        slot.take_if(|schedule| schedule.plan != plan.id || schedule.is_outdated(view, cluster));
+        let schedule = slot.get_or_insert_with(|| Schedule::compute(view, cluster, plan));
+        schedule.moves.retain(|planned| {
             let key = planned.key();
             let state = view.image.partition(key.topic, key.partition);
             state.is_some_and(|state| state.is_moving() || state.replicas != node_ids(&planned.to))
         });
         let is_unfinished =
             |planned: &PlanMove| matches!(disks::stage(view.image, planned), Stage::Idle | Stage::Copying);
-        backlog.disk_moves.retain(is_unfinished);
-        backlog
+        schedule.disk_moves.retain(is_unfinished);
+        schedule
     }
 
     pub fn all_moves(&self) -> impl Iterator<Item = &PlanMove> {
