@@ -84,11 +84,11 @@ impl SameCluster {
     /// The addresses that respond, each with its cluster's id.
     async fn ids_at_ports(&self) -> Vec<(&str, String)> {
         let mut asked: FuturesUnordered<_> = self.addresses.iter().map(|address| self.id_at(address)).collect();
-        let (mut found, mut patience) = (Vec::new(), self.config.api_timeout);
-        while let Ok(Some(answer)) = timeout(patience, asked.next()).await {
+        let (mut found, mut wait_max) = (Vec::new(), self.config.api_timeout);
+        while let Ok(Some(answer)) = timeout(wait_max, asked.next()).await {
             if let Some(answer) = answer {
                 found.push(answer);
-                patience = SECOND_ANSWER_MAX;
+                wait_max = SECOND_ANSWER_MAX;
             }
         }
         found

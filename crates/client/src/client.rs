@@ -18,7 +18,7 @@ use crate::consumer::{Consumer, ConsumerConfig};
 use crate::error::{ConnectError, MetadataError, RequestError, SecurityError, code_from_wire};
 use crate::metadata::{Broker, Cluster, Interest, Keeper, LeaderHint, Topic};
 use crate::net::connector::Connector;
-use crate::net::race::{BROKER_PATIENCE, ask_in_turn};
+use crate::net::race::{BROKER_HEDGE_DELAY, ask_in_turn};
 use crate::net::{Connection, Dialer, HostPort, Pool, address};
 use crate::producer::{
     Producer, ProducerConfig, ProducerConfigError, TransactionError, TransactionalProducer, TransactionalProducerConfig,
@@ -449,7 +449,7 @@ impl Client {
         let asked = |address: HostPort| async move { ask(self.connection_at(&address).await?).await };
         // There is always a candidate, because the bootstrap list is not empty.
         let unknown = RequestError::UnknownBroker { node: -1 };
-        let answer = ask_in_turn(candidates, BROKER_PATIENCE, asked).await;
+        let answer = ask_in_turn(candidates, BROKER_HEDGE_DELAY, asked).await;
         answer.unwrap_or(Err(unknown))
     }
 }

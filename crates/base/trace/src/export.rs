@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant as Deadline, sleep, timeout, timeout_at};
 use tonic::transport::{Channel, Endpoint};
 
-pub(crate) use self::retry::Patience;
+pub(crate) use self::retry::RetryPolicy;
 use self::retry::{Pauses, Retry, retry};
 use crate::span::{Ended, Kind, Value};
 use crate::tracer::Inner;
@@ -49,7 +49,7 @@ pub(crate) struct Exporter {
     open: watch::Receiver<()>,
     endpoint: Endpoint,
     clock: Clock,
-    patience: Patience,
+    retry_policy: RetryPolicy,
     pauses: Pauses,
     complained: Option<Instant>,
 }
@@ -73,7 +73,7 @@ impl Refusal {
 }
 
 impl Exporter {
-    pub fn new(endpoint: Endpoint, resource: Resource, patience: Patience, inner: &Arc<Inner>) -> Exporter {
+    pub fn new(endpoint: Endpoint, resource: Resource, retry_policy: RetryPolicy, inner: &Arc<Inner>) -> Exporter {
         // Connects at the first call.
         let endpoint = endpoint.connect_timeout(CONNECT_MAX);
         Exporter {
@@ -83,8 +83,8 @@ impl Exporter {
             counts: Arc::downgrade(inner),
             open: inner.open.subscribe(),
             clock: Clock::now(),
-            patience,
-            pauses: Pauses::new(patience),
+            retry_policy,
+            pauses: Pauses::new(retry_policy),
             complained: None,
         }
     }
@@ -131,7 +131,7 @@ impl Exporter {
                 tracing::warn!(%refusal, "the collector is not accepting spans; they will be dropped if retries fail");
             }
             let pause = self.pauses.after_failure(refusal.retry(), rand::random());
-            let again = refusal.retry() != Retry::Never && self.patience.allows(calls, begun.elapsed() + pause);
+            let again = refusal.retry() != Retry::Never && self.retry_policy.allows(calls, begun.elapsed() + pause);
             if !again {
                 self.count(0, count);
             }

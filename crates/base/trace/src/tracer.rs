@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tonic::transport::Endpoint;
 
 use crate::context::Context;
-use crate::export::{Exporter, Patience, Resource};
+use crate::export::{Exporter, Resource, RetryPolicy};
 use crate::span::{Ended, Kind, Span};
 
 /// How many finished spans can wait to be sent. Each takes some hundred bytes.
@@ -70,14 +70,14 @@ impl Tracer {
     /// # Errors
     /// The endpoint is not a valid address. Whether a collector listens there is not checked.
     pub fn start(config: &Config, runtime: &Handle) -> Result<Tracer, StartError> {
-        Tracer::start_with(config, runtime, Patience::DEFAULT).map(|(tracer, _)| tracer)
+        Tracer::start_with(config, runtime, RetryPolicy::DEFAULT).map(|(tracer, _)| tracer)
     }
 
     /// Also returns the task that sends spans.
     pub(crate) fn start_with(
         config: &Config,
         runtime: &Handle,
-        patience: Patience,
+        retry_policy: RetryPolicy,
     ) -> Result<(Tracer, JoinHandle<()>), StartError> {
         let endpoint = Endpoint::from_shared(config.endpoint.clone()).map_err(|source| StartError {
             endpoint: config.endpoint.clone(),
@@ -95,7 +95,7 @@ impl Tracer {
             node_id: config.node_id,
             version: config.version,
         };
-        let exporter = Exporter::new(endpoint, resource, patience, &inner);
+        let exporter = Exporter::new(endpoint, resource, retry_policy, &inner);
         let sending = runtime.spawn(exporter.run(ended));
         Ok((Tracer(Some(inner)), sending))
     }

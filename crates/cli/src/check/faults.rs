@@ -226,10 +226,10 @@ impl Session<'_> {
     }
 
     /// Waits until a request fault has fired, and returns whether one has.
-    pub async fn await_hit(&mut self, patience: Duration) -> Result<bool, Stop> {
+    pub async fn await_hit(&mut self, wait_max: Duration) -> Result<bool, Stop> {
         let (began, mut nudged) = (Instant::now(), Instant::now());
         while self.control.any_faults().await?.iter().all(|fault| fault.fired == 0) {
-            if began.elapsed() >= patience {
+            if began.elapsed() >= wait_max {
                 return Ok(false);
             }
             if nudged.elapsed() >= PACE {
@@ -241,11 +241,11 @@ impl Session<'_> {
         Ok(true)
     }
 
-    /// Waits for a hit, for at least `patience`. An output for `first` or a later input shows that the program gets by
+    /// Waits for a hit, for at least `wait_max`. An output for `first` or a later input shows that the program gets by
     /// without the failing request, for example because it writes with acks=0 or commits nothing.
-    pub async fn await_hit_or_output(&mut self, first: usize, patience: Duration) -> Result<(), Stop> {
+    pub async fn await_hit_or_output(&mut self, first: usize, wait_max: Duration) -> Result<(), Stop> {
         let began = Instant::now();
-        while !self.await_hit(patience).await?
+        while !self.await_hit(wait_max).await?
             && self.topics.answered.last().is_none_or(|&id| id < first)
             && began.elapsed() < self.args.idle_timeout
         {}

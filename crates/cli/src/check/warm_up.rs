@@ -56,7 +56,7 @@ impl Session<'_> {
     /// Also waits for the first commit, before which a restarted program would begin at the end of the topic again.
     async fn measure_commit_delay(&mut self, first: usize, started: Instant) -> Result<(), Stop> {
         let began = Instant::now();
-        let patience = TIMED_COMMIT.max(2 * self.args.outage);
+        let wait_max = TIMED_COMMIT.max(2 * self.args.outage);
         self.commit_delay = PROMPT_COMMIT;
         while self
             .topics
@@ -64,8 +64,8 @@ impl Session<'_> {
             .await
             .is_some_and(|ids| ids.is_empty())
         {
-            if began.elapsed() >= patience {
-                let time = units::exact_duration(patience);
+            if began.elapsed() >= wait_max {
+                let time = units::exact_duration(wait_max);
                 self.topics
                     .history
                     .limits

@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::partitions_of;
 
 /// How long a leader may take to report the start or the end of its logs, and how long failures are retried.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// A lookup by time may have to read the disk.
-const SEARCH_PATIENCE: Duration = Duration::from_secs(30);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A partition is missing if it does not exist or has no such record.
@@ -25,7 +25,7 @@ pub async fn list(
     mut wanted: BTreeSet<TopicPartition>,
     spec: OffsetSpec,
 ) -> Result<Offsets, AdminError> {
-    let (mut found, deadline) = (Offsets::new(), Instant::now() + PATIENCE);
+    let (mut found, deadline) = (Offsets::new(), Instant::now() + TIMEOUT);
     while !wanted.is_empty() {
         found.retain(|key, _| !wanted.contains(key));
         let mut names: Vec<&str> = wanted.iter().map(|key| &*key.topic).collect();
@@ -51,13 +51,13 @@ pub async fn list(
 }
 
 async fn ask(admin: &Admin, leader: Option<NodeId>, keys: &BTreeSet<TopicPartition>, spec: OffsetSpec) -> Offsets {
-    let patience = match spec {
-        OffsetSpec::Earliest | OffsetSpec::Latest => PATIENCE,
-        OffsetSpec::MaxTimestamp | OffsetSpec::AtOrAfter(_) => SEARCH_PATIENCE,
+    let wait_max = match spec {
+        OffsetSpec::Earliest | OffsetSpec::Latest => TIMEOUT,
+        OffsetSpec::MaxTimestamp | OffsetSpec::AtOrAfter(_) => SEARCH_TIMEOUT,
     };
     let code = match leader {
         None => ErrorCode::LeaderNotAvailable,
-        Some(leader) => match timeout(patience, admin.list_offsets_at(leader, keys, spec)).await {
+        Some(leader) => match timeout(wait_max, admin.list_offsets_at(leader, keys, spec)).await {
             Ok(Ok(offsets)) => return offsets,
             Ok(Err(error)) => error.code().unwrap_or(ErrorCode::NetworkException),
             Err(_) => ErrorCode::RequestTimedOut,

@@ -10,7 +10,7 @@ use rcgen::{CertificateParams, Issuer, KeyPair, SanType, date_time_ymd};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::shapes::{PATIENCE, lines, started};
+use crate::shapes::{TIMEOUT, lines, started};
 use crate::support::{get, klamm, samples};
 
 const NODES: [i32; 3] = [1, 2, 3];
@@ -71,7 +71,7 @@ async fn told(log: &Path, text: &str) {
         }
     };
     assert!(
-        timeout(PATIENCE, waiting).await.is_ok(),
+        timeout(TIMEOUT, waiting).await.is_ok(),
         "{text:?} is not in {}",
         log.display()
     );

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use serde_json::json;
 
-use crate::shapes::PATIENCE;
+use crate::shapes::TIMEOUT;
 use crate::support::{Dev, klamm_in, klamm_with};
 
 #[test]
@@ -46,7 +46,7 @@ fn a_plan_outlives_its_command_and_its_controller() {
     let adding = || run("topic describe orders").json()[0]["partitions"][0]["adding"].clone();
     let begin = Instant::now();
     while adding() != json!([4]) {
-        assert!(begin.elapsed() < PATIENCE, "the move did not start");
+        assert!(begin.elapsed() < TIMEOUT, "the move did not start");
     }
     let cluster = run("cluster describe").json();
     assert_eq!(cluster["under_replicated_partitions"], 0);
@@ -87,6 +87,6 @@ fn a_topic_gets_its_default_replication_factor_when_the_last_broker_joins() {
     run("dev add").good();
     let begin = Instant::now();
     while in_sync() < 4 {
-        assert!(begin.elapsed() < PATIENCE, "the fourth replica was not added");
+        assert!(begin.elapsed() < TIMEOUT, "the fourth replica was not added");
     }
 }

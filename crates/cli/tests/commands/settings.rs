@@ -122,7 +122,7 @@ async fn a_setting_that_cannot_work_or_has_no_effect_is_reported() {
 
 #[tokio::test]
 async fn broker_settings_take_effect_without_a_restart_and_survive_one() {
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const TIMEOUT: Duration = Duration::from_secs(30);
     let (mut nodes, _folder) = fleet(vec![Member::new(1, Roles::Both).set("connections_max", 500)]);
     nodes.start_all().await.unwrap();
     let bootstrap = nodes.bootstrap();
@@ -161,9 +161,9 @@ async fn broker_settings_take_effect_without_a_restart_and_survive_one() {
 
     config("alter --broker 1 log.level=info,klamm_kafka=debug connections.max.idle.ms=2000").good();
     let mut idle = TcpStream::connect(&bootstrap).unwrap();
-    idle.set_read_timeout(Some(PATIENCE)).unwrap();
+    idle.set_read_timeout(Some(TIMEOUT)).unwrap();
     assert_eq!(idle.read(&mut [0]).unwrap(), 0, "the broker closes the idle connection");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !std::fs::read_to_string(nodes.log(1)).unwrap().contains("DEBUG") {
         assert!(Instant::now() < deadline, "the log has no debug line");
         config("describe --cluster").good();

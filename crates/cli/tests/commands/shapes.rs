@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use crate::support::{Done, fleet, klamm_with};
 
 /// How long a cluster may take to reach the expected state.
-pub const PATIENCE: Duration = Duration::from_secs(40);
+pub const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Commands against one cluster.
 pub struct Cli {
@@ -83,7 +83,7 @@ impl Cli {
             if good(&seen) {
                 return seen;
             }
-            assert!(begin.elapsed() < PATIENCE, "after {PATIENCE:?} it is still {seen:?}");
+            assert!(begin.elapsed() < TIMEOUT, "after {TIMEOUT:?} it is still {seen:?}");
         }
     }
 

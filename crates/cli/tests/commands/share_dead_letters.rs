@@ -11,7 +11,7 @@ use tokio::runtime::Runtime;
 
 use crate::support::{Done, klamm_with};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Queue {
     cluster: Cluster,
@@ -42,7 +42,7 @@ impl Queue {
                 .unwrap();
             let mut queue = client.queue_consumer(["jobs"], QueueConfig::new(group)).unwrap();
             for _ in 0..4 {
-                let delivery = tokio::time::timeout(PATIENCE, queue.receive()).await.unwrap().unwrap();
+                let delivery = tokio::time::timeout(TIMEOUT, queue.receive()).await.unwrap().unwrap();
                 match delivery.record().partition.0 {
                     0 => delivery.release().await.unwrap(),
                     _ => delivery.reject().await.unwrap(),
@@ -71,7 +71,7 @@ impl Queue {
             if counts.sum::<u64>() >= count {
                 return;
             }
-            assert!(start.elapsed() < PATIENCE, "{metric} stays below {count}");
+            assert!(start.elapsed() < TIMEOUT, "{metric} stays below {count}");
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -86,7 +86,7 @@ impl Queue {
             if done.code == 5 && done.stdout.contains(&line) {
                 return assert!(self.run("group describe copies").contains(cause));
             }
-            assert!(start.elapsed() < PATIENCE, "{done:?}");
+            assert!(start.elapsed() < TIMEOUT, "{done:?}");
         }
     }
 
@@ -123,7 +123,7 @@ fn a_failing_key_is_shown_and_its_dead_letter_keeps_the_attempts() {
         .block_on(async { client.queue_consumer(["jobs"], QueueConfig::new("workers")).unwrap() });
     let mut fail = || {
         queue.runtime.block_on(async {
-            let delivery = tokio::time::timeout(PATIENCE, consumer.receive())
+            let delivery = tokio::time::timeout(TIMEOUT, consumer.receive())
                 .await
                 .unwrap()
                 .unwrap();

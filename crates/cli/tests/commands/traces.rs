@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status};
 use crate::support::{Dev, klamm_with};
 
 /// How long a span may take to arrive.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A span, and the node that sent it.
 #[derive(Clone, Debug)]
@@ -88,7 +88,7 @@ impl Traces {
 
     /// Waits for a trace that meets the condition.
     async fn until(&mut self, good: impl Fn(&[Seen]) -> bool) -> Vec<Seen> {
-        let found = tokio::time::timeout(PATIENCE, async {
+        let found = tokio::time::timeout(TIMEOUT, async {
             loop {
                 if let Some(trace) = self.seen.values().find(|trace| good(trace)) {
                     return trace.clone();
@@ -171,7 +171,7 @@ fn check_slow_log(dev: &Dev, folder: &Path) {
         if let Some(found) = (1..=3).find_map(slow_line) {
             break found;
         }
-        assert!(begin.elapsed() < PATIENCE, "no slow request was logged");
+        assert!(begin.elapsed() < TIMEOUT, "no slow request was logged");
         klamm_with(
             &"x".repeat(500_000),
             &["--bootstrap", &dev.bootstrap, "produce", "orders"],
@@ -262,7 +262,7 @@ async fn without_a_collector_the_node_works_and_with_a_ratio_of_zero_nothing_is_
     klamm_with("one\n", &["--bootstrap", &dev.bootstrap, "produce", "orders"]).good();
     let begin = std::time::Instant::now();
     while counter(folder.path(), "klamm_trace_spans_dropped_total") == Some(0) {
-        assert!(begin.elapsed() < PATIENCE, "nothing was dropped");
+        assert!(begin.elapsed() < TIMEOUT, "nothing was dropped");
     }
     assert_eq!(counter(folder.path(), "klamm_trace_spans_sent_total"), Some(0));
     drop(dev);

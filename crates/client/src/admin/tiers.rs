@@ -12,7 +12,7 @@ use super::{Admin, AdminError, OffsetSpec, accept, decode};
 use crate::consumer::TopicPartition;
 
 /// An unresponsive leader delays the other partitions by at most this long.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Kafka's timestamps for the log start, the local start, the last tiered offset and the high watermark.
 const LOOKUPS: [i64; 4] = [-2, -4, -5, -1];
 /// The action of ManageBackups that tests a bucket.
@@ -106,7 +106,7 @@ impl Admin {
             let specs = LOOKUPS.map(|timestamp| OffsetSpec::AtOrAfter(Timestamp(timestamp)));
             let offsets = join_all(specs.map(|spec| self.list_offsets_at(leader, keys, spec)));
             let disks = self.describe_disks_of(leader, keys);
-            let (offsets, disks) = join(timeout(PATIENCE, offsets), timeout(PATIENCE, disks)).await;
+            let (offsets, disks) = join(timeout(TIMEOUT, offsets), timeout(TIMEOUT, disks)).await;
             lookups.extend(offsets.into_iter().flatten().map(Result::ok));
             for disk in disks.into_iter().flatten().flatten() {
                 sizes.extend(

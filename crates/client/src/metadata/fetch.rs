@@ -10,7 +10,7 @@ use klamm_wire::{MetadataRequest, MetadataResponse};
 
 use super::{Broker, Cluster, ClusterUpdate, Partition, Topic, node};
 use crate::error::{RequestError, code_from_wire};
-use crate::net::race::{BROKER_PATIENCE, ask_in_turn};
+use crate::net::race::{BROKER_HEDGE_DELAY, ask_in_turn};
 use crate::net::{Connection, HostPort, Pool};
 
 /// Before this version, brokers may send a new leader with an outdated leader epoch. The leader would refuse requests
@@ -19,7 +19,7 @@ const LEADER_EPOCHS_FROM: i16 = 9;
 
 /// How long to wait for a broker before the next one is asked as well, if the first is not connected yet. It may be dead
 /// and its address silent, while others know the new leaders.
-const UNCONNECTED_PATIENCE: Duration = Duration::from_millis(30);
+const UNCONNECTED_HEDGE_DELAY: Duration = Duration::from_millis(30);
 
 /// What to request, and how long to wait for each broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,12 +38,12 @@ pub(super) async fn ask_any(
     query: &MetadataQuery,
 ) -> Option<Result<(HostPort, ClusterUpdate), RequestError>> {
     let is_connected = candidates.first().is_some_and(|first| pool.is_connected(first));
-    let patience = if is_connected {
-        BROKER_PATIENCE
+    let hedge_delay = if is_connected {
+        BROKER_HEDGE_DELAY
     } else {
-        UNCONNECTED_PATIENCE
+        UNCONNECTED_HEDGE_DELAY
     };
-    ask_in_turn(candidates, patience, |address| ask(pool, address, query)).await
+    ask_in_turn(candidates, hedge_delay, |address| ask(pool, address, query)).await
 }
 
 /// Closes the connection unless the response has arrived, so that unanswered requests don't pile up at slow brokers.

@@ -14,7 +14,7 @@ use super::race::race;
 use crate::error::ConnectError;
 
 /// How long to wait for one address before the next is tried as well. The value recommended by RFC 8305, section 8.
-const PATIENCE: Duration = Duration::from_millis(250);
+const HEDGE_DELAY: Duration = Duration::from_millis(250);
 /// A resolver repeats a lost query after 5 s, and the second attempt needs time too.
 const LOOKUP_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
@@ -123,7 +123,7 @@ async fn open_any(targets: Vec<SocketAddr>, until: Instant) -> Result<TcpStream,
             Err(_) => Err(refused(None)),
         }
     };
-    race(targets, PATIENCE, attempt).await
+    race(targets, HEDGE_DELAY, attempt).await
 }
 
 /// Combines the failures of all addresses into one error.
@@ -223,7 +223,7 @@ mod tests {
     async fn silence_ends_with_the_time_allowed() {
         let (silent, _listener, _filling) = silent().await;
         let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-        let until = Instant::now() + 2 * PATIENCE;
+        let until = Instant::now() + 2 * HEDGE_DELAY;
         let refusals = open_any(vec![silent, free], until).await.unwrap_err();
         let told: Vec<_> = refusals
             .iter()

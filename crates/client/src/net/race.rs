@@ -17,16 +17,16 @@ use crate::error::RequestError;
 #[derive(Debug)]
 struct Turns<C> {
     waiting: std::vec::IntoIter<C>,
-    patience: Duration,
+    hedge_delay: Duration,
     /// When to try the next candidate, if none has succeeded by then. `None`: at once.
     next_at: Option<Instant>,
 }
 
 impl<C> Turns<C> {
-    fn new(candidates: Vec<C>, patience: Duration) -> Turns<C> {
+    fn new(candidates: Vec<C>, hedge_delay: Duration) -> Turns<C> {
         Turns {
             waiting: candidates.into_iter(),
-            patience,
+            hedge_delay,
             next_at: None,
         }
     }
@@ -36,7 +36,7 @@ impl<C> Turns<C> {
         if self.next_at.is_some_and(|at| at > now) {
             return None;
         }
-        self.next_at = Some(now + self.patience);
+        self.next_at = Some(now + self.hedge_delay);
         self.waiting.next()
     }
 
@@ -51,17 +51,17 @@ impl<C> Turns<C> {
     }
 }
 
-/// Tries the candidates in order, each as soon as the previous one has failed or has taken longer than `patience`.
+/// Tries the candidates in order, each as soon as the previous one has failed or has taken longer than `hedge_delay`.
 /// Returns the first success, or all failures in the order in which they happened.
 pub(crate) async fn race<C, T, E, F>(
     candidates: Vec<C>,
-    patience: Duration,
+    hedge_delay: Duration,
     attempt: impl Fn(C) -> F,
 ) -> Result<T, Vec<E>>
 where
     F: Future<Output = Result<T, E>>,
 {
-    let mut turns = Turns::new(candidates, patience);
+    let mut turns = Turns::new(candidates, hedge_delay);
     let mut running = FuturesUnordered::new();
     let mut failures = Vec::new();
     loop {
@@ -82,20 +82,20 @@ where
 }
 
 /// How long to wait for a broker before the next one is asked as well.
-pub(crate) const BROKER_PATIENCE: Duration = Duration::from_millis(150);
+pub(crate) const BROKER_HEDGE_DELAY: Duration = Duration::from_millis(150);
 
 /// Sends a request that any broker can answer to the candidates in order, and waits for each of them as long as
-/// `patience`. Returns the first success, or the last failure if all fail, or `None` if there are no candidates. That one
+/// `hedge_delay`. Returns the first success, or the last failure if all fail, or `None` if there are no candidates. That one
 /// refuses this client is told rather than that another is down.
 pub(crate) async fn ask_in_turn<T, F>(
     candidates: Vec<HostPort>,
-    patience: Duration,
+    hedge_delay: Duration,
     ask: impl Fn(HostPort) -> F,
 ) -> Option<Result<T, RequestError>>
 where
     F: Future<Output = Result<T, RequestError>>,
 {
-    match race(candidates, patience, ask).await {
+    match race(candidates, hedge_delay, ask).await {
         Ok(answer) => Some(Ok(answer)),
         Err(mut failures) => {
             let refusal = failures.iter().position(|failure| failure.security().is_some());
@@ -109,13 +109,13 @@ where
 mod tests {
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_millis(250);
+    const HEDGE_DELAY: Duration = Duration::from_millis(250);
 
     #[test]
     fn the_next_one_waits_for_silence_or_a_failure() {
         let begin = Instant::now();
         let at = |milliseconds| begin + Duration::from_millis(milliseconds);
-        let mut turns = Turns::new(vec!["a", "b", "c", "d"], PATIENCE);
+        let mut turns = Turns::new(vec!["a", "b", "c", "d"], HEDGE_DELAY);
         assert_eq!((turns.next(at(0)), turns.next(at(0))), (Some("a"), None));
         assert_eq!((turns.wake_at(), turns.next(at(249))), (Some(at(250)), None));
         assert_eq!((turns.next(at(250)), turns.next(at(499))), (Some("b"), None));
@@ -135,14 +135,14 @@ mod tests {
                 _ => Ok(candidate),
             }
         };
-        assert_eq!(race(vec![1, 2, 3, 4], PATIENCE, attempt).await, Ok(3));
+        assert_eq!(race(vec![1, 2, 3, 4], HEDGE_DELAY, attempt).await, Ok(3));
     }
 
     #[tokio::test]
     async fn if_all_fail_each_of_them_is_heard() {
         let attempt = |candidate: u16| async move { Err::<(), _>(candidate) };
-        assert_eq!(race(vec![1, 2, 3], PATIENCE, attempt).await, Err(vec![1, 2, 3]));
-        assert_eq!(race(vec![], PATIENCE, attempt).await, Err(vec![]));
+        assert_eq!(race(vec![1, 2, 3], HEDGE_DELAY, attempt).await, Err(vec![1, 2, 3]));
+        assert_eq!(race(vec![], HEDGE_DELAY, attempt).await, Err(vec![]));
     }
 
     #[tokio::test]
@@ -159,11 +159,11 @@ mod tests {
                 node: broker.port.into(),
             })
         };
-        let answer = ask_in_turn(brokers(2), PATIENCE, ask).await.unwrap();
+        let answer = ask_in_turn(brokers(2), HEDGE_DELAY, ask).await.unwrap();
         assert!(
             matches!(answer, Err(RequestError::UnknownBroker { node: 2 })),
             "{answer:?}"
         );
-        assert!(ask_in_turn(brokers(0), PATIENCE, ask).await.is_none());
+        assert!(ask_in_turn(brokers(0), HEDGE_DELAY, ask).await.is_none());
     }
 }

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 /// Records acknowledged, or read, between one blow and the next: the stream is steady then.
 const STEADY: u64 = 200;
 /// How long anything may take before the test gives up.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Does something to a broker; false if nobody can.
 fn order(what: &str, node: NodeId) -> bool {
@@ -58,8 +58,8 @@ impl Count {
         let mut count = self.0.subscribe();
         let until = *count.borrow_and_update() + STEADY;
         let more = count.wait_for(|count| *count >= until);
-        let more = tokio::time::timeout(PATIENCE, more).await;
-        more.unwrap_or_else(|_| panic!("no {STEADY} more records were {what} within {PATIENCE:?}"))
+        let more = tokio::time::timeout(TIMEOUT, more).await;
+        more.unwrap_or_else(|_| panic!("no {STEADY} more records were {what} within {TIMEOUT:?}"))
             .unwrap();
     }
 }
@@ -79,7 +79,7 @@ async fn topic_on_three(client: &Client) -> String {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, created).await.expect("three brokers");
+    tokio::time::timeout(TIMEOUT, created).await.expect("three brokers");
     in_sync(client, &name).await;
     client.topic(&name).await.unwrap();
     name
@@ -98,7 +98,7 @@ async fn in_sync(client: &Client, topic: &str) {
             }
         }
     };
-    let healed = tokio::time::timeout(PATIENCE, healed).await;
+    let healed = tokio::time::timeout(TIMEOUT, healed).await;
     healed.expect("all replicas are in sync in time");
 }
 
@@ -190,7 +190,7 @@ async fn survive(fault: &str, mend: &str) {
         now.leader(&topic, PartitionId(0))
             .is_some_and(|broker| broker.id != leader)
     };
-    tokio::time::timeout(PATIENCE, cluster.wait_for(moved))
+    tokio::time::timeout(TIMEOUT, cluster.wait_for(moved))
         .await
         .unwrap()
         .unwrap();

@@ -25,7 +25,7 @@ use crate::support::{client, fresh_topic, read_all};
 const PARTITIONS: i32 = 4;
 const ROUNDS_AHEAD: i64 = 10;
 /// The longest time that a call gets before it is cancelled.
-const PATIENCE_MICROS: u64 = 4000;
+const TIMEOUT_MICROS: u64 = 4000;
 
 /// A listener that outlasts every call. The book fails if it is called twice for one turn.
 struct Slow(Scribe);
@@ -33,12 +33,12 @@ struct Slow(Scribe);
 impl RebalanceListener for Slow {
     async fn assigned(&mut self, assigned: &mut Assigned) {
         self.0.assigned(assigned).await;
-        sleep(Duration::from_micros(5 * PATIENCE_MICROS)).await;
+        sleep(Duration::from_micros(5 * TIMEOUT_MICROS)).await;
     }
 
     async fn revoked(&mut self, revoked: &mut Revoked) {
         self.0.revoked(revoked).await;
-        sleep(Duration::from_micros(5 * PATIENCE_MICROS)).await;
+        sleep(Duration::from_micros(5 * TIMEOUT_MICROS)).await;
     }
 
     async fn lost(&mut self, partitions: &[TopicPartition]) {
@@ -49,7 +49,7 @@ impl RebalanceListener for Slow {
 async fn hastily<T>(random: &mut StdRng, call: impl Future<Output = T>) -> Option<T> {
     match random.random_range(0..4) {
         0 => call.now_or_never(),
-        _ => timeout(Duration::from_micros(random.random_range(0..PATIENCE_MICROS)), call)
+        _ => timeout(Duration::from_micros(random.random_range(0..TIMEOUT_MICROS)), call)
             .await
             .ok(),
     }

@@ -438,7 +438,7 @@ impl<S: Coordinator> Serving<S> {
     }
 
     /// When the next waiting caller times out.
-    pub fn patience_ends(&self) -> Option<Moment> {
+    pub fn next_expiry(&self) -> Option<Moment> {
         let mut waiting = self.waiting.iter();
         waiting
             .find(|waiting| !waiting.told.answers.is_empty())
@@ -447,7 +447,7 @@ impl<S: Coordinator> Serving<S> {
 
     /// Answers the callers whose time is up with COORDINATOR_NOT_AVAILABLE. Their requests may still be committed, so
     /// the state stays as it is, and later callers keep waiting.
-    pub fn tell_the_impatient(&mut self, now: Moment) -> Vec<Answer<S::Reply>> {
+    pub fn expire_calls(&mut self, now: Moment) -> Vec<Answer<S::Reply>> {
         let mut told = Vec::new();
         for waiting in self.waiting.iter_mut().take_while(|waiting| waiting.until <= now) {
             let callers = std::mem::take(&mut waiting.told.answers).into_iter();

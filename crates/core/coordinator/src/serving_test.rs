@@ -64,7 +64,7 @@ fn what_rests_on_nothing_is_answered_at_once() {
     let mut serving = serving();
     let (told, append) = bundle(&mut serving, 0, 1, fetch());
     assert_eq!((fetched(&told.answers[0]), append), (-1, None));
-    assert_eq!(serving.patience_ends(), None);
+    assert_eq!(serving.next_expiry(), None);
 }
 
 #[test]
@@ -125,15 +125,15 @@ fn a_bundle_takes_calls_until_it_is_full_and_bundles_until_enough_wait() {
 }
 
 #[test]
-fn the_impatient_are_told_that_nobody_knows_and_the_others_still_wait() {
+fn expired_calls_get_an_unknown_outcome_and_the_others_still_wait() {
     let mut serving = serving();
     let (_, append) = bundle(&mut serving, 0, 1, commit("g", 7));
     bundle(&mut serving, 40_000, 2, fetch());
-    assert_eq!(serving.patience_ends(), Some(Moment(100_000)));
-    assert_eq!(serving.tell_the_impatient(Moment(99_999)), []);
-    let told = serving.tell_the_impatient(Moment(100_000));
+    assert_eq!(serving.next_expiry(), Some(Moment(100_000)));
+    assert_eq!(serving.expire_calls(Moment(99_999)), []);
+    let told = serving.expire_calls(Moment(100_000));
     assert_eq!(told, [(CallId(1), Err(ErrorCode::CoordinatorNotAvailable))]);
-    assert_eq!(serving.patience_ends(), Some(Moment(140_000)));
+    assert_eq!(serving.next_expiry(), Some(Moment(140_000)));
     assert!(
         serving.shard().offsets().get("g", "orders", 0).is_some(),
         "it may yet be committed"
@@ -141,7 +141,7 @@ fn the_impatient_are_told_that_nobody_knows_and_the_others_still_wait() {
 
     let told = serving.committed(append.unwrap().commit, Ok(())).unwrap();
     assert_eq!(calls(&told.answers), [2], "nobody is answered twice");
-    assert_eq!(serving.patience_ends(), None);
+    assert_eq!(serving.next_expiry(), None);
 }
 
 #[test]

@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::time::Sleep;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-use crate::lobby::Seat;
+use crate::pending_connections::PendingPermit;
 
 /// The longest wait for the peer. A peer that reads its connection closes it at once.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -36,8 +36,8 @@ pub async fn close(stream: TcpStream) {
 pub struct OrderlyStream {
     stream: Cuttable,
     ending: Option<Ending>,
-    /// A seat in a lobby, until the traffic is admitted.
-    seat: Option<(Seat, Arc<Traffic>)>,
+    /// The connection is pending until the traffic is admitted.
+    pending_permit: Option<(PendingPermit, Arc<Traffic>)>,
 }
 
 /// Set once the write side is shut down.
@@ -52,26 +52,26 @@ impl From<TcpStream> for OrderlyStream {
         Self {
             stream: stream.into(),
             ending: None,
-            seat: None,
+            pending_permit: None,
         }
     }
 }
 
 impl OrderlyStream {
-    /// Keeps the seat until the traffic is admitted. After an eviction, reads and writes fail instead of waiting.
+    /// Keeps the permit until the traffic is admitted. After an eviction, reads and writes fail instead of waiting.
     #[must_use]
-    pub fn seated(self, seat: Seat, traffic: Arc<Traffic>) -> Self {
+    pub fn with_pending_permit(self, pending_permit: PendingPermit, traffic: Arc<Traffic>) -> Self {
         Self {
-            seat: Some((seat, traffic)),
+            pending_permit: Some((pending_permit, traffic)),
             ..self
         }
     }
 
     fn is_evicted(&mut self, cx: &mut Context<'_>) -> bool {
-        self.seat.take_if(|(_, traffic)| traffic.is_admitted());
-        self.seat
+        self.pending_permit.take_if(|(_, traffic)| traffic.is_admitted());
+        self.pending_permit
             .as_mut()
-            .is_some_and(|(seat, _)| seat.poll_evicted(cx).is_ready())
+            .is_some_and(|(pending_permit, _)| pending_permit.poll_evicted(cx).is_ready())
     }
 
     fn unless_evicted<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {

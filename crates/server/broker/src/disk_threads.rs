@@ -94,7 +94,7 @@ impl DiskThreads {
 
     /// Like `submit`, but for jobs that must run. Callers limit their number: by partitions, or by files to be removed.
     /// They are accepted even after `close`, until the pool is dropped.
-    pub fn submit_owed(&self, job: impl FnOnce() + Send + 'static) {
+    pub fn submit_required(&self, job: impl FnOnce() + Send + 'static) {
         self.enqueue(self.shared.state.lock(), Box::new(job));
     }
 

@@ -15,7 +15,7 @@ use crate::Shared;
 use crate::input::{Asked, Long};
 use crate::liveness::liveness;
 use crate::messages::time;
-use crate::offsets::BROKER_PATIENCE;
+use crate::offsets::BROKER_TIMEOUT;
 use crate::reassignments::Moving;
 use crate::refusal::{Refusal, needs};
 use crate::topics::is_offline;
@@ -71,7 +71,7 @@ async fn cluster(Extension(client): Extension<Client>, asked: Asked) -> Result<J
     let (cluster, topics, quorum) = tokio::join!(
         admin.describe_cluster(),
         admin.describe_all_topics(),
-        timeout(BROKER_PATIENCE, admin.describe_quorum()),
+        timeout(BROKER_TIMEOUT, admin.describe_quorum()),
     );
     let (cluster, topics) = (cluster?, topics?);
     let moving = Moving::among(&admin, &topics).await;
@@ -100,7 +100,7 @@ async fn directories(admin: &Admin, broker: &ClusterBroker) -> Option<Vec<Disk>>
     if broker.fenced {
         return None;
     }
-    timeout(BROKER_PATIENCE, admin.describe_disks(broker.id))
+    timeout(BROKER_TIMEOUT, admin.describe_disks(broker.id))
         .await
         .ok()?
         .ok()

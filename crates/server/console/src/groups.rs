@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
 use crate::input::{Asked, Long};
-use crate::offsets::{self, BROKER_PATIENCE, Logs};
+use crate::offsets::{self, BROKER_TIMEOUT, Logs};
 use crate::refusal::{Refusal, needs};
 use crate::topics::must_exist;
 use crate::{Shared, share_groups, streams_groups};
@@ -62,7 +62,7 @@ async fn all(client: &Client) -> Result<Vec<GroupListing>, Refusal> {
     let admin = client.admin();
     let brokers = admin.describe_cluster().await?.brokers;
     let asked = brokers.iter().filter(|broker| !broker.fenced).map(|broker| {
-        let asked = timeout(BROKER_PATIENCE, admin.list_groups_at(broker.id));
+        let asked = timeout(BROKER_TIMEOUT, admin.list_groups_at(broker.id));
         async move { asked.await.unwrap_or_else(|_| Ok(Vec::new())) }
     });
     let (mut found, mut failure) = (BTreeMap::new(), None);
@@ -105,7 +105,7 @@ async fn list(Extension(client): Extension<Client>) -> Result<Json<Value>, Refus
 
 async fn count_members(admin: &Admin, groups: &[&str]) -> BTreeMap<String, usize> {
     let asked = groups.iter().map(|group| async move {
-        let described = timeout(BROKER_PATIENCE, admin.describe_group(group)).await.ok()?.ok()?;
+        let described = timeout(BROKER_TIMEOUT, admin.describe_group(group)).await.ok()?.ok()?;
         Some((described.group_id, described.members.len()))
     });
     let asked: Vec<_> = asked.collect();
@@ -130,7 +130,7 @@ async fn describe_or_lags(
 /// With `topic`, the offsets of other topics are dropped as each response arrives.
 async fn committed(admin: &Admin, groups: &[&str], topic: Option<&str>) -> BTreeMap<String, Committed> {
     let asked = groups.iter().map(|group| async move {
-        let mut offsets = timeout(BROKER_PATIENCE, admin.list_group_offsets(group))
+        let mut offsets = timeout(BROKER_TIMEOUT, admin.list_group_offsets(group))
             .await
             .ok()?
             .ok()?;

@@ -8,7 +8,7 @@ use klamm_client::{Client, ErrorCode};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::offsets::BROKER_PATIENCE;
+use crate::offsets::BROKER_TIMEOUT;
 use crate::refusal::Refusal;
 
 /// A controller counts as down when the active controller has not heard from it for this long.
@@ -19,7 +19,7 @@ pub async fn liveness(client: &Client) -> Result<Value, Refusal> {
     let admin = client.admin();
     let (cluster, quorum) = tokio::join!(
         admin.describe_cluster(),
-        timeout(BROKER_PATIENCE, admin.describe_quorum())
+        timeout(BROKER_TIMEOUT, admin.describe_quorum())
     );
     let brokers = cluster?.brokers;
     let (lacks_controller, mut unreachable) = match quorum {
@@ -61,7 +61,7 @@ fn silent_voters(quorum: &QuorumDescription) -> Option<Vec<i32>> {
 async fn silent_brokers(admin: &Admin, brokers: &[ClusterBroker]) -> Vec<i32> {
     let probes = brokers.iter().filter(|broker| !broker.fenced).map(|broker| async move {
         let no_partitions = BTreeSet::new();
-        let response = timeout(BROKER_PATIENCE, admin.describe_disks_of(broker.id, &no_partitions)).await;
+        let response = timeout(BROKER_TIMEOUT, admin.describe_disks_of(broker.id, &no_partitions)).await;
         (!matches!(response, Ok(Ok(_)))).then_some(broker.id.0)
     });
     join_all(probes).await.into_iter().flatten().collect()

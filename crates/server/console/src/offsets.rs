@@ -10,7 +10,7 @@ use klamm_client::{ErrorCode, NodeId, TopicPartition};
 use tokio::time::timeout;
 
 /// A broker that is silent for longer counts as unreachable, so that the others' answers are shown.
-pub const BROKER_PATIENCE: Duration = Duration::from_secs(3);
+pub const BROKER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Partitions by their leaders.
 pub type Led = BTreeMap<NodeId, BTreeSet<TopicPartition>>;
@@ -34,7 +34,7 @@ pub fn leaders<'t>(topics: impl IntoIterator<Item = &'t TopicDescription>) -> Le
 
 pub async fn list(admin: &Admin, led: &Led, spec: OffsetSpec) -> Offsets {
     let asked = led.iter().map(|(leader, partitions)| async move {
-        match timeout(BROKER_PATIENCE, admin.list_records_at(*leader, partitions, spec)).await {
+        match timeout(BROKER_TIMEOUT, admin.list_records_at(*leader, partitions, spec)).await {
             Ok(Ok(listed)) => listed,
             Ok(Err(error)) => all(partitions, error.code().unwrap_or(ErrorCode::NetworkException)),
             Err(_) => all(partitions, ErrorCode::RequestTimedOut),

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::Shared;
-use crate::offsets::BROKER_PATIENCE;
+use crate::offsets::BROKER_TIMEOUT;
 use crate::refusal::{Refusal, needs};
 
 /// Further reassignments are only counted.
@@ -34,7 +34,7 @@ impl Moving {
         if topics.iter().all(|topic| topic.partitions.iter().all(is_in_sync)) {
             return Moving::default();
         }
-        let listed = timeout(BROKER_PATIENCE, admin.list_partition_reassignments()).await;
+        let listed = timeout(BROKER_TIMEOUT, admin.list_partition_reassignments()).await;
         Moving(listed.ok().and_then(Result::ok).unwrap_or_default())
     }
 

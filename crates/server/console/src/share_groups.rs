@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::groups::{AT_ONCE, Lag};
 use crate::input::Long;
-use crate::offsets::{self, BROKER_PATIENCE, Logs, Offsets};
+use crate::offsets::{self, BROKER_TIMEOUT, Logs, Offsets};
 
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// Each key costs the fetch of a batch at every refresh of the page.
@@ -22,7 +22,7 @@ const KEY_CHARACTERS_MAX: usize = 80;
 /// The total lag of each group, in one topic or in all. Groups without share-partitions there are missing.
 pub async fn lags(admin: &Admin, groups: &[&str], topic: Option<&str>) -> BTreeMap<String, Lag> {
     let requests = groups.iter().map(|group| async move {
-        let status = match timeout(BROKER_PATIENCE, admin.share_group_status(group)).await {
+        let status = match timeout(BROKER_TIMEOUT, admin.share_group_status(group)).await {
             Ok(status) => status.ok()?,
             // Without an answer, nobody knows whether the group reads the topic.
             Err(_) => return topic.is_none().then(|| ((*group).to_owned(), Lag::UNKNOWN)),
@@ -50,7 +50,7 @@ pub async fn lags(admin: &Admin, groups: &[&str], topic: Option<&str>) -> BTreeM
 pub async fn progress(client: &Client, group: &GroupDescription) -> Result<Value, AdminError> {
     let admin = &client.admin();
     let id = &group.group_id;
-    let settings = timeout(BROKER_PATIENCE, admin.describe_group_configs(id));
+    let settings = timeout(BROKER_TIMEOUT, admin.describe_group_configs(id));
     let (status, settings) = tokio::join!(admin.share_group_status(id), settings);
     let (status, settings) = (status?, settings.ok().and_then(Result::ok).unwrap_or_default());
     let topic = settings.into_iter().find(|entry| entry.name == DEAD_LETTER_TOPIC);
@@ -87,7 +87,7 @@ async fn hot_keys(client: &Client, status: &ShareGroupStatus) -> BTreeMap<TopicP
         }
     };
     // The page links to the records of the missing keys.
-    let _ = timeout(BROKER_PATIENCE, reading).await;
+    let _ = timeout(BROKER_TIMEOUT, reading).await;
     keys
 }
 

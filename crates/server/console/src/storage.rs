@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::Shared;
 use crate::input::Long;
-use crate::offsets::BROKER_PATIENCE;
+use crate::offsets::BROKER_TIMEOUT;
 use crate::refusal::{Refusal, needs};
 
 const POINTS_MAX: usize = 5000;
@@ -43,7 +43,7 @@ async fn disks_of(admin: &Admin, broker: &ClusterBroker) -> Result<Option<Vec<Di
     if broker.fenced {
         return Ok(None);
     }
-    match timeout(BROKER_PATIENCE, admin.describe_disks(broker.id)).await {
+    match timeout(BROKER_TIMEOUT, admin.describe_disks(broker.id)).await {
         Ok(Err(error)) if error.code().is_some_and(|code| !code.is_retriable()) => Err(needs("Describe")(error)),
         answer => Ok(answer.ok().and_then(Result::ok)),
     }

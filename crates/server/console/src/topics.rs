@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use crate::Shared;
 use crate::input::{Asked, Long, Posted};
 use crate::messages::time;
-use crate::offsets::{self, BROKER_PATIENCE, Led, leaders};
+use crate::offsets::{self, BROKER_TIMEOUT, Led, leaders};
 use crate::reassignments::{Moving, ids};
 use crate::refusal::{Refusal, needs};
 
@@ -139,7 +139,7 @@ impl Sizes {
 /// The sizes of the leaders' replicas. Whoever may not see them gets none.
 async fn replicas(admin: &Admin, led: &Led) -> BTreeMap<TopicPartition, DiskReplica> {
     let asked = led.iter().map(|(leader, partitions)| async move {
-        let directories = timeout(BROKER_PATIENCE, admin.describe_disks_of(*leader, partitions)).await;
+        let directories = timeout(BROKER_TIMEOUT, admin.describe_disks_of(*leader, partitions)).await;
         let directories = directories.ok().and_then(Result::ok).unwrap_or_default();
         let replicas = directories.into_iter().flat_map(|directory| directory.replicas);
         replicas
@@ -151,7 +151,7 @@ async fn replicas(admin: &Admin, led: &Led) -> BTreeMap<TopicPartition, DiskRepl
 
 /// The name of the mirror that keeps each topic read-only. Empty for a user who may not describe the cluster.
 async fn mirrors_by_topic(admin: &Admin) -> BTreeMap<String, String> {
-    let mirrors = timeout(BROKER_PATIENCE, admin.list_mirrors()).await;
+    let mirrors = timeout(BROKER_TIMEOUT, admin.list_mirrors()).await;
     let mut names = BTreeMap::new();
     for mirror in mirrors.ok().and_then(Result::ok).unwrap_or_default() {
         let read_only = mirror

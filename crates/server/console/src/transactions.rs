@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::Shared;
 use crate::input::Long;
 use crate::messages::time;
-use crate::offsets::BROKER_PATIENCE;
+use crate::offsets::BROKER_TIMEOUT;
 use crate::refusal::{Refusal, needs};
 
 /// Open transactions that are described, and how many at once.
@@ -41,7 +41,7 @@ async fn list(Extension(client): Extension<Client>) -> Result<Json<Value>, Refus
         .take(DESCRIBED_MAX);
     let described = open.map(|listed| async {
         let id = [listed.transactional_id.as_str()];
-        let described = timeout(BROKER_PATIENCE, admin.describe_transactions(&id)).await;
+        let described = timeout(BROKER_TIMEOUT, admin.describe_transactions(&id)).await;
         described.ok()?.ok()?.pop()
     });
     let described: Vec<_> = described.collect();

@@ -77,12 +77,12 @@ impl Controller {
         self.node.feed.image()
     }
 
-    /// The metadata up to a committed entry, if this node has applied exactly that much. Waits up to `patience` if only that
+    /// The metadata up to a committed entry, if this node has applied exactly that much. Waits up to `wait_max` if only that
     /// entry is missing.
-    pub async fn image_at(&self, index: u64, term: u64, patience: Duration) -> Option<Image> {
-        if !patience.is_zero() {
+    pub async fn image_at(&self, index: u64, term: u64, wait_max: Duration) -> Option<Image> {
+        if !wait_max.is_zero() {
             let mut applied = self.node.feed.watch();
-            let _ = tokio::time::timeout(patience, applied.wait_for(|applied| applied + 1 != index)).await;
+            let _ = tokio::time::timeout(wait_max, applied.wait_for(|applied| applied + 1 != index)).await;
         }
         self.node.feed.image_at(index, term)
     }

@@ -24,7 +24,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use klamm_broker::closing::{self, OrderlyStream};
 use klamm_broker::connection_limit::{ConnectionLimit, ConnectionPermit};
-use klamm_broker::lobby::{Lobby, Seat};
+use klamm_broker::pending_connections::{PendingConnections, PendingPermit};
 use klamm_kafka::{LogLimit, certified};
 use klamm_node::machine::Budgets;
 use klamm_security::{Certificates, Principal, PrincipalMapping, UnsupportedCertificate};
@@ -132,23 +132,23 @@ impl Port {
         if let Some(certificates) = &self.certificates {
             tokio::spawn(certificates.clone().watch());
         }
-        let mut lobby = Lobby::new(self.pending_max);
+        let mut pending = PendingConnections::new(self.pending_max);
         loop {
             let (stream, address) = Listener::accept(&mut listener).await;
             if let Some(permit) = self.connections.take(address.ip()) {
                 tokio::spawn(self.clone().connected(stream, address, Stay::Long(permit)));
             } else {
-                let seat = lobby.enter().await;
-                tokio::spawn(self.clone().serve_briefly(stream, address, seat));
+                let pending_permit = pending.enter().await;
+                tokio::spawn(self.clone().serve_briefly(stream, address, pending_permit));
             }
         }
     }
 
-    async fn serve_briefly(self: Arc<Port>, stream: TcpStream, address: SocketAddr, mut seat: Seat) {
-        let spoke = seat
+    async fn serve_briefly(self: Arc<Port>, stream: TcpStream, address: SocketAddr, mut pending_permit: PendingPermit) {
+        let spoke = pending_permit
             .unless_evicted(timeout(BRIEF_REQUEST_MAX, stream.peek(&mut [0])))
             .await;
-        drop(seat);
+        drop(pending_permit);
         if matches!(spoke, Some(Ok(Ok(1..))))
             && let Some(permit) = self.brief.take(address.ip())
         {

@@ -84,11 +84,11 @@ struct Follow {
 impl Follow {
     /// The image that this node's controller has built from the same entry.
     async fn controllers_image(&self, index: u64, term: u64, workload: Workload) -> Option<Image> {
-        let patience = match workload {
+        let wait_max = match workload {
             Workload::Light => Duration::ZERO,
             Workload::Heavy => CONTROLLER_WAIT_MAX,
         };
-        self.controller.as_ref()?.image_at(index, term, patience).await
+        self.controller.as_ref()?.image_at(index, term, wait_max).await
     }
 
     /// Runs until the metadata can no longer be followed, and returns the reason.

@@ -79,7 +79,7 @@ const READ_AHEAD_BYTES: usize = 128 << 10;
 
 /// What the choice depends on, for one closed segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Facts {
+struct SegmentSummary {
     end: Offset,
     size: u64,
     /// The timestamp of the first batch.
@@ -100,13 +100,13 @@ struct Bounds {
 }
 
 /// How many closed segments a run compacts, from the oldest on; 0 if a run is not worthwhile.
-fn segments_to_compact(closed: &[Facts], bounds: Bounds, rules: &CompactionRules) -> usize {
-    let is_old = |segment: &&Facts| {
+fn segments_to_compact(closed: &[SegmentSummary], bounds: Bounds, rules: &CompactionRules) -> usize {
+    let is_old = |segment: &&SegmentSummary| {
         segment.max_timestamp.is_none() || bounds.now.0.saturating_sub(segment.max_timestamp.0) >= rules.lag_min_ms
     };
-    let may_go = |segment: &&Facts| segment.end <= bounds.safe && segment.is_settled && is_old(segment);
+    let may_go = |segment: &&SegmentSummary| segment.end <= bounds.safe && segment.is_settled && is_old(segment);
     let count = closed.iter().take_while(may_go).count();
-    let waits_too_long = |segment: &Facts| {
+    let waits_too_long = |segment: &SegmentSummary| {
         let age = bounds.now.0.saturating_sub(segment.first_timestamp.0);
         !segment.first_timestamp.is_none() && age > rules.lag_max_ms
     };
@@ -169,7 +169,7 @@ impl Log {
             return None;
         }
         let (_, closed) = self.segments.split_last()?;
-        let facts = closed.iter().map(|segment| Facts {
+        let summaries = closed.iter().map(|segment| SegmentSummary {
             end: segment.end,
             size: segment.size,
             first_timestamp: segment.first_timestamp,
@@ -180,13 +180,13 @@ impl Log {
             },
             is_settled: segment.are_indexes_durable(),
         });
-        let facts: Vec<Facts> = facts.collect();
+        let summaries: Vec<SegmentSummary> = summaries.collect();
         let bounds = Bounds {
             safe: self.flushed.min(Offset(stable.0)),
             compacted_to: self.compacted_to,
             now,
         };
-        let count = segments_to_compact(&facts, bounds, &rules);
+        let count = segments_to_compact(&summaries, bounds, &rules);
         (count > 0).then(|| CompactionJob {
             shared: self.shared.clone(),
             revision: self.shared.revision(),
@@ -417,18 +417,18 @@ fn note_batch(batch: &Batch, keys: &mut Keys) -> Result<(), BatchError> {
 mod tests {
     use super::*;
 
-    fn closed() -> Vec<Facts> {
-        let facts = (1..=4).map(|number| Facts {
+    fn closed() -> Vec<SegmentSummary> {
+        let summaries = (1..=4).map(|number| SegmentSummary {
             end: Offset(number * 10),
             size: 100,
             first_timestamp: Timestamp(number * 1000 - 900),
             max_timestamp: Timestamp(number * 1000),
             is_settled: true,
         });
-        facts.collect()
+        summaries.collect()
     }
 
-    fn count(closed: &[Facts], safe: i64, compacted_to: i64, now: i64, rules: &CompactionRules) -> usize {
+    fn count(closed: &[SegmentSummary], safe: i64, compacted_to: i64, now: i64, rules: &CompactionRules) -> usize {
         let bounds = Bounds {
             safe: Offset(safe),
             compacted_to: Offset(compacted_to),

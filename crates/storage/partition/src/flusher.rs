@@ -126,12 +126,12 @@ impl Flusher {
     /// A failed journal needs all its logs synced.
     pub fn sync_overdue(&mut self, now: Moment, logs: &dyn Logs) {
         let Some(journal) = &self.journal else { return };
-        let owing = if self.has_journal_failed {
+        let awaiting_sync = if self.has_journal_failed {
             journal.holding().collect()
         } else {
-            journal.owing().collect()
+            journal.awaiting_sync().collect()
         };
-        self.sync_all(now, owing, logs);
+        self.sync_all(now, awaiting_sync, logs);
     }
 
     /// Closes a failed journal once the segments have all its batches. Returns true if the owner may now create it anew.
@@ -256,8 +256,8 @@ impl Flusher {
                 self.step(now, syncs::Event::GroupCommitRefused, logs);
             }
         }
-        let owing = self.journal.as_mut().map(Journal::take_owing);
-        self.sync_all(now, owing.unwrap_or_default(), logs);
+        let awaiting_sync = self.journal.as_mut().map(Journal::take_awaiting_sync);
+        self.sync_all(now, awaiting_sync.unwrap_or_default(), logs);
     }
 
     fn place_group_commit(&mut self, logs: &dyn Logs) -> Option<JournalWrite> {

@@ -285,7 +285,7 @@ pub fn text(tree: &Tree, name: &str) -> String {
 }
 
 /// How long a response may take. After this time there won't be one.
-const PATIENCE: Duration = Duration::from_secs(6);
+const TIMEOUT: Duration = Duration::from_secs(6);
 const FRAME_MAX: usize = 64 * 1024 * 1024;
 
 /// The response to a frame.
@@ -304,8 +304,8 @@ impl Connection {
     pub fn open(address: &str) -> std::io::Result<Connection> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
         Ok(Connection { stream })
     }
 

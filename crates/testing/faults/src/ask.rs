@@ -21,7 +21,7 @@ const PARTITIONS: i32 = 3;
 const RECORDS: usize = 50;
 const RETENTION_MS: &str = "3600000";
 /// How long reading a topic, or reaching a controller, may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// A paused node never answers; after this time another one is asked.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(100);
@@ -41,7 +41,7 @@ impl Asker {
             client_id: "klamm-faults".to_owned(),
             connect_timeout: Duration::from_secs(1),
             request_timeout: ANSWER_MAX,
-            api_timeout: PATIENCE,
+            api_timeout: TIMEOUT,
             ..ClientConfig::new(&load.bootstrap)
         };
         let asker = Asker {
@@ -100,7 +100,7 @@ impl Asker {
 
     /// Retries if the node that was asked is paused or dead. If it carried the request out anyway, that counts.
     async fn change(&self, topic: String) -> anyhow::Result<()> {
-        let (admin, until) = (self.client.admin(), Instant::now() + PATIENCE);
+        let (admin, until) = (self.client.admin(), Instant::now() + TIMEOUT);
         while let Err(error) = admin.create_partitions(&topic, PARTITIONS * 2).await {
             let now = admin.describe_topic(&topic).await;
             if now.is_ok_and(|now| now.partitions.len() == PARTITIONS as usize * 2) {
@@ -156,7 +156,7 @@ impl Asker {
             }
             anyhow::Ok(())
         };
-        timeout(PATIENCE, looking).await?
+        timeout(TIMEOUT, looking).await?
     }
 
     async fn delete(&self, topic: &str) -> anyhow::Result<()> {
@@ -239,7 +239,7 @@ impl Asker {
 
     async fn only_new_records(&self, topic: &str) -> anyhow::Result<()> {
         for partition in 0..PARTITIONS {
-            let values = timeout(PATIENCE, self.read(topic, partition)).await;
+            let values = timeout(TIMEOUT, self.read(topic, partition)).await;
             let values = values.with_context(|| format!("reading {topic}/{partition} to its end"))??;
             let new = values.iter().filter(|value| value.starts_with("new ")).count();
             ensure!(
@@ -292,7 +292,7 @@ impl Asker {
                 sleep(PAUSE).await;
             }
         };
-        timeout(PATIENCE, look)
+        timeout(TIMEOUT, look)
             .await
             .with_context(|| format!("{topic} was not changed as asked"))?
     }
@@ -311,7 +311,7 @@ impl Attempts {
         Attempts {
             done,
             may_be_done: false,
-            until: Instant::now() + PATIENCE,
+            until: Instant::now() + TIMEOUT,
         }
     }
 

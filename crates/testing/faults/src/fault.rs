@@ -94,7 +94,7 @@ pub enum Ways {
 
 /// The kind of network fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Weather {
+pub enum LinkFault {
     /// No packet arrives.
     Cut,
     /// No packet arrives at the receiver's gRPC port.
@@ -165,7 +165,7 @@ pub enum Step {
     /// Frees that space again.
     Free,
     /// Starts a network fault on some connections.
-    Weather(Ways, Weather),
+    LinkFault(Ways, LinkFault),
     /// Resets all connections once, between nodes and to clients.
     Reset,
     /// Ends all network faults.

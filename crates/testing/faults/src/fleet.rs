@@ -20,7 +20,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long a process may take to serve, or to end.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -243,7 +243,7 @@ impl Fleet {
         let log = self.log(id);
         let is_klamm = matches!(self.program, Program::Klamm(_));
         let process = self.process_mut(id)?;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let answer = timeout(ASK_TIMEOUT, async {
                 if is_klamm {
@@ -267,7 +267,7 @@ impl Fleet {
             }
             ensure!(
                 Instant::now() < deadline,
-                "node {id} was not ready within {PATIENCE:?}; see {}",
+                "node {id} was not ready within {TIMEOUT:?}; see {}",
                 log.display()
             );
             sleep(LOOK_INTERVAL).await;
@@ -287,7 +287,7 @@ impl Fleet {
             let _ = child.start_kill();
         }
         for mut child in children {
-            let _ = timeout(PATIENCE, child.wait()).await;
+            let _ = timeout(TIMEOUT, child.wait()).await;
         }
     }
 
@@ -320,8 +320,8 @@ impl Fleet {
     /// Waits until a process has ended.
     pub async fn ended(&mut self, id: i32) -> anyhow::Result<ExitStatus> {
         let mut child = self.process_mut(id)?.child.take().context("the node was not started")?;
-        let status = timeout(PATIENCE, child.wait()).await;
-        Ok(status.with_context(|| format!("node {id} did not exit within {PATIENCE:?}"))??)
+        let status = timeout(TIMEOUT, child.wait()).await;
+        Ok(status.with_context(|| format!("node {id} did not exit within {TIMEOUT:?}"))??)
     }
 
     /// Describes the processes that have ended although nobody waited for them.

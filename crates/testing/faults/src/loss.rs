@@ -34,7 +34,7 @@ impl Partition {
 
 /// How the loss came about.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Facts {
+pub struct LossCauses {
     /// When an operator elected a leader, and its log end offsets at that time.
     pub chosen: Option<(Duration, BTreeMap<i32, i64>)>,
     /// When the machines lost power.
@@ -43,7 +43,7 @@ pub struct Facts {
     pub told: BTreeSet<i32>,
 }
 
-impl Facts {
+impl LossCauses {
     /// How long before the power loss the oldest missing record was acknowledged.
     pub fn oldest(&self, partitions: &BTreeMap<i32, Partition>) -> Option<Duration> {
         let at = self.power_lost?;
@@ -56,7 +56,7 @@ impl Facts {
 ///
 /// # Errors
 /// A record is lost that may not be, one is there that should be lost, or the loss was not reported.
-pub fn allowed(loss: Loss, partitions: &BTreeMap<i32, Partition>, facts: &Facts) -> anyhow::Result<u64> {
+pub fn allowed(loss: Loss, partitions: &BTreeMap<i32, Partition>, causes: &LossCauses) -> anyhow::Result<u64> {
     match loss {
         Loss::Nothing => {
             let cut = partitions.iter().find(|(_, partition)| !partition.cuts.is_empty());
@@ -68,7 +68,7 @@ pub fn allowed(loss: Loss, partitions: &BTreeMap<i32, Partition>, facts: &Facts)
             return Ok(0);
         }
         Loss::BeyondChosen => {
-            let (at, ends) = facts.chosen.as_ref().context("there was no unclean election")?;
+            let (at, ends) = causes.chosen.as_ref().context("there was no unclean election")?;
             for (number, partition) in partitions {
                 let end = *ends
                     .get(number)
@@ -77,7 +77,7 @@ pub fn allowed(loss: Loss, partitions: &BTreeMap<i32, Partition>, facts: &Facts)
             }
         }
         Loss::Newest(age_max) => {
-            let at = facts.power_lost.context("there was no power loss")?;
+            let at = causes.power_lost.context("there was no power loss")?;
             for (number, partition) in partitions {
                 newest(partition, at, age_max).with_context(|| format!("partition {number}"))?;
             }
@@ -88,7 +88,7 @@ pub fn allowed(loss: Loss, partitions: &BTreeMap<i32, Partition>, facts: &Facts)
         .filter(|(_, partition)| partition.lost().next().is_some());
     let untold: Vec<i32> = losing
         .map(|(number, _)| *number)
-        .filter(|number| !facts.told.contains(number))
+        .filter(|number| !causes.told.contains(number))
         .collect();
     ensure!(
         untold.is_empty(),
@@ -181,16 +181,16 @@ mod tests {
         }
     }
 
-    fn chosen(end: i64) -> Facts {
-        Facts {
+    fn chosen(end: i64) -> LossCauses {
+        LossCauses {
             chosen: Some((LOST_AT, [(0, end)].into())),
             power_lost: Some(LOST_AT),
             told: [0].into(),
         }
     }
 
-    fn judged(loss: Loss, partition: Partition, facts: &Facts) -> Result<u64, String> {
-        allowed(loss, &[(0, partition)].into(), facts).map_err(|error| format!("{error:#}"))
+    fn judged(loss: Loss, partition: Partition, causes: &LossCauses) -> Result<u64, String> {
+        allowed(loss, &[(0, partition)].into(), causes).map_err(|error| format!("{error:#}"))
     }
 
     #[test]
@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn the_metadata_must_tell_and_something_must_happen() {
-        let silent = Facts {
+        let silent = LossCauses {
             told: BTreeSet::new(),
             ..chosen(6)
         };
@@ -264,7 +264,7 @@ mod tests {
                 .contains("proved nothing")
         );
         assert_eq!(judged(Loss::Newest(LOST_AT), whole.clone(), &chosen(10)), Ok(0));
-        assert_eq!(judged(Loss::Nothing, whole, &Facts::default()), Ok(0));
-        assert!(judged(Loss::Nothing, partition(6), &Facts::default()).is_err());
+        assert_eq!(judged(Loss::Nothing, whole, &LossCauses::default()), Ok(0));
+        assert!(judged(Loss::Nothing, partition(6), &LossCauses::default()).is_err());
     }
 }

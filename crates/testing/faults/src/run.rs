@@ -74,12 +74,12 @@ async fn inject_and_check(fault: &Fault, testbed: &mut Testbed, round: usize) ->
     let timeline = timeline(testbed, &run, &ledger, &done).await;
     let mut verdict = read_everything(&mut run, &ledger).await?;
     let partitions = ledger.partitions();
-    let missing = allowed(fault.loss, &partitions, &done.facts)?;
+    let missing = allowed(fault.loss, &partitions, &done.causes)?;
     let unlike = |lost| anyhow!("the fault accounts for {missing} missing records, but {lost} were lost");
     verdict.forgive(missing).map_err(unlike)?;
     let mut figures = workloads.finish(&mut verdict).await?;
     let oldest = done
-        .facts
+        .causes
         .oldest(&partitions)
         .map(|age| ("oldest missing s".to_owned(), vec![age.as_secs_f64()]));
     figures.extend(oldest);

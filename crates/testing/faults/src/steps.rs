@@ -12,9 +12,9 @@ use tokio::time::{sleep, timeout};
 use crate::ask::{self, Asker};
 use crate::catch_up::{self, CatchUp, Leaders};
 use crate::damage::{damage, log_ends};
-use crate::fault::{Ask, Loss, Step, Trouble, Ways, Weather};
+use crate::fault::{Ask, LinkFault, Loss, Step, Trouble, Ways};
 use crate::ledger::{Gaps, Ledger};
-use crate::loss::Facts;
+use crate::loss::LossCauses;
 use crate::node_disk::SmallDisk;
 use crate::scene::Scene;
 use crate::testbed::Testbed;
@@ -39,7 +39,7 @@ struct Struck {
 pub struct Done {
     blows: Vec<Struck>,
     pub metadata_gap: Option<Duration>,
-    pub facts: Facts,
+    pub causes: LossCauses,
     /// The times of the catch-up, and the percentage of the usual throughput that must be kept meanwhile.
     pub catch_up: Option<(CatchUp, u32)>,
     /// Other measurements, by name.
@@ -82,7 +82,7 @@ pub struct Steps<'a> {
     victims: Vec<i32>,
     blows: Vec<Struck>,
     metadata_gap: Option<Duration>,
-    facts: Facts,
+    causes: LossCauses,
     usual: Option<(Duration, Duration)>,
     catch_up: Option<(CatchUp, u32)>,
     figures: BTreeMap<String, Vec<f64>>,
@@ -106,7 +106,7 @@ impl<'a> Steps<'a> {
             victims: hit.victims,
             blows: Vec::new(),
             metadata_gap: None,
-            facts: Facts::default(),
+            causes: LossCauses::default(),
             usual: None,
             catch_up: None,
             figures: BTreeMap::new(),
@@ -164,9 +164,9 @@ impl<'a> Steps<'a> {
             Step::Free => victims
                 .iter()
                 .try_for_each(|victim| self.testbed.small_disk(*victim)?.free()),
-            Step::Weather(ways, weather) => {
+            Step::LinkFault(ways, link_fault) => {
                 self.strike().await?;
-                self.testbed.set_weather(ways, weather, &victims)
+                self.testbed.set_link_fault(ways, link_fault, &victims)
             }
             Step::Reset => {
                 self.strike().await?;
@@ -176,7 +176,7 @@ impl<'a> Steps<'a> {
             Step::Trouble(trouble) => self.break_disks(trouble).await,
             Step::Mend => self.mend(),
             Step::LosePower => {
-                self.facts.power_lost = Some(self.run.elapsed());
+                self.causes.power_lost = Some(self.run.elapsed());
                 for &victim in &victims {
                     self.testbed.breakable_disk(victim)?.lose_power()?;
                 }
@@ -222,7 +222,7 @@ impl<'a> Steps<'a> {
     async fn kill_with_address(&mut self) -> anyhow::Result<()> {
         self.strike().await?;
         self.testbed
-            .set_weather(Ways::ToAddresses, Weather::Cut, &self.victims)?;
+            .set_link_fault(Ways::ToAddresses, LinkFault::Cut, &self.victims)?;
         self.testbed.cluster.signal(&self.victims, Signal::KILL).await?;
         self.testbed.cluster.ended(&self.victims).await
     }
@@ -367,7 +367,7 @@ impl<'a> Steps<'a> {
         let address = self.testbed.cluster.grpc(victim).ok();
         if ask == Ask::UncleanElection {
             let ends = log_ends(&self.testbed.cluster.data(victim)?, &self.run.load().topic)?;
-            self.facts.chosen = Some((self.run.elapsed(), ends));
+            self.causes.chosen = Some((self.run.elapsed(), ends));
         }
         self.asker.ask(ask, victim, address).await?;
         if ask == Ask::NewTopic {
@@ -430,12 +430,12 @@ impl<'a> Steps<'a> {
                 .testbed
                 .cluster
                 .http(*self.brokers.first().context("there is no broker")?)?;
-            self.facts.told = why::possible_losses(&http, &self.run.load().topic).await?;
+            self.causes.told = why::possible_losses(&http, &self.run.load().topic).await?;
         }
         Ok(Done {
             blows: self.blows,
             metadata_gap: self.metadata_gap,
-            facts: self.facts,
+            causes: self.causes,
             catch_up: self.catch_up,
             figures: self.figures,
         })

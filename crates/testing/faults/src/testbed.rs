@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, MutexGuard};
 use crate::cluster::Cluster;
 use crate::disk::Speed;
 use crate::environment::Environment;
-use crate::fault::{FOURTH_BROKER, Fault, Need, RACK_AWARE, Shape, Ways, Weather};
+use crate::fault::{FOURTH_BROKER, Fault, LinkFault, Need, RACK_AWARE, Shape, Ways};
 use crate::fleet::{Fleet, Member, Program, Roles};
 use crate::network::{CLIENT, Host, Link, Network, Rate};
 use crate::node_disk::{BreakableDisk, SmallDisk};
@@ -219,7 +219,7 @@ impl Testbed {
         self.network.as_ref().context("the nodes have no network of their own")
     }
 
-    pub fn set_weather(&self, ways: Ways, weather: Weather, victims: &[i32]) -> anyhow::Result<()> {
+    pub fn set_link_fault(&self, ways: Ways, link_fault: LinkFault, victims: &[i32]) -> anyhow::Result<()> {
         let Net {
             network, environment, ..
         } = self.net()?;
@@ -231,7 +231,7 @@ impl Testbed {
         let controllers: Vec<i32> = nodes.iter().copied().filter(|id| *id >= first_controller).collect();
         for (from, to) in links(ways, victims, &nodes, &controllers) {
             let grpc: Option<SocketAddr> = self.cluster.grpc(to).ok().and_then(|address| address.parse().ok());
-            network.set(from, to, link(weather, environment.link(from, to), grpc));
+            network.set(from, to, link(link_fault, environment.link(from, to), grpc));
         }
         Ok(())
     }
@@ -334,14 +334,14 @@ fn both(some: &[i32], others: &[i32]) -> Vec<(i32, i32)> {
 }
 
 /// The link `usual` under a fault. `grpc` is the receiver's address, if the receiver is a node.
-fn link(weather: Weather, usual: Link, grpc: Option<SocketAddr>) -> Link {
-    match weather {
-        Weather::Cut => Link::cut(),
-        Weather::GrpcPortBlocked => Link {
+fn link(link_fault: LinkFault, usual: Link, grpc: Option<SocketAddr>) -> Link {
+    match link_fault {
+        LinkFault::Cut => Link::cut(),
+        LinkFault::GrpcPortBlocked => Link {
             blocked_port: grpc.map(|address| address.port()),
             ..usual
         },
-        Weather::Storm => Link {
+        LinkFault::Storm => Link {
             loss: 0.3,
             delay: usual.delay + Duration::from_millis(200),
             jitter: Duration::from_millis(100),
@@ -350,15 +350,15 @@ fn link(weather: Weather, usual: Link, grpc: Option<SocketAddr>) -> Link {
             corrupt: 0.01,
             ..usual
         },
-        Weather::Narrow => Link {
+        LinkFault::Narrow => Link {
             rate: Some(Rate::bits(1_000_000)),
             ..usual
         },
-        Weather::Slow => Link {
+        LinkFault::Slow => Link {
             rate: Some(Rate::bits(4_000_000)),
             ..usual
         },
-        Weather::Refused(refusal) => Link {
+        LinkFault::Refused(refusal) => Link {
             refusal: Some(refusal),
             ..usual
         },

@@ -12,20 +12,20 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use klamm_faults::network::{CLIENT, Host, Link, Network, Rate, enter_own_namespace};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PORT: u16 = 7000;
 
 type Story = fn(&Network) -> anyhow::Result<()>;
 
 const STORIES: &[(&str, Story)] = &[
-    ("fine weather carries everything", fine_weather),
+    ("a healthy link carries everything", a_healthy_link),
     ("a cut both ways holds back what comes after healing", cut_both_ways),
     ("a cut one way lets the other through", cut_one_way),
     ("two hosts are cut from each other and not from a third", cut_of_two),
     ("a delay is seen", delay),
     ("a reset is seen at both ends", reset),
     ("a narrow link takes its time", narrow),
-    ("bad weather damages nothing", bad_weather),
+    ("a faulty link damages nothing", a_faulty_link),
 ];
 
 fn main() -> anyhow::Result<()> {
@@ -68,7 +68,7 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn fine_weather(network: &Network) -> anyhow::Result<()> {
+fn a_healthy_link(network: &Network) -> anyhow::Result<()> {
     let one = Echo::start(network, 1)?;
     let mut stream = one.connect()?;
     ask(&mut stream, &[7; 100_000])?;
@@ -172,7 +172,7 @@ fn narrow(network: &Network) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn bad_weather(network: &Network) -> anyhow::Result<()> {
+fn a_faulty_link(network: &Network) -> anyhow::Result<()> {
     let one = Echo::start(network, 1)?;
     let mut stream = one.connect()?;
     let link = Link {
@@ -311,9 +311,9 @@ fn serve(listener: &TcpListener) -> anyhow::Result<()> {
 }
 
 fn connect(address: SocketAddr) -> anyhow::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&address, PATIENCE)?;
+    let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     Ok(stream)
 }
 
@@ -361,7 +361,7 @@ fn is_silent(stream: &TcpStream) -> anyhow::Result<bool> {
 }
 
 fn until(what: &str, is_so: impl Fn() -> bool) -> anyhow::Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !is_so() {
         if Instant::now() > deadline {
             bail!("waited in vain until {what}");

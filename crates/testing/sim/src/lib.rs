@@ -18,6 +18,7 @@
 mod broker;
 mod checks;
 mod clients;
+mod faults;
 pub mod lives;
 mod metadata;
 mod mirror;
@@ -28,7 +29,6 @@ mod shares;
 mod shrink;
 mod tier;
 mod transactions;
-mod weather;
 mod world;
 
 pub use plan::{Fault, Options, Plan, Switch, What};

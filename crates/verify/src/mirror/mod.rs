@@ -37,7 +37,7 @@ pub struct Pair {
     /// The offset at which the copied records of a promoted partition end.
     pub promoted_at: Option<Offset>,
     /// How long to wait for a lagging mirror that does not advance.
-    pub patience: Duration,
+    pub wait_max: Duration,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -94,7 +94,7 @@ impl Pair {
     async fn wait_for_mirror(&self, mut lag: Range<Offset>) -> Result<Offset, Error> {
         let [_, mirror] = self.logs();
         let mut advanced = Instant::now();
-        while !lag.is_empty() && self.promoted_at.is_none() && advanced.elapsed() < self.patience {
+        while !lag.is_empty() && self.promoted_at.is_none() && advanced.elapsed() < self.wait_max {
             tokio::time::sleep(POLL_INTERVAL).await;
             let copied = mirror.offset(OffsetSpec::Latest).await?;
             if copied > lag.start {

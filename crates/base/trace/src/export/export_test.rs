@@ -69,20 +69,20 @@ fn serve(listener: TcpListener, behaviour: Behaviour) -> mpsc::UnboundedReceiver
 }
 
 /// The default limits with shorter pauses.
-const HASTY: Patience = Patience {
+const HASTY: RetryPolicy = RetryPolicy {
     pause_min: Duration::from_millis(5),
     pause_max: Duration::from_millis(20),
-    ..Patience::DEFAULT
+    ..RetryPolicy::DEFAULT
 };
 
-fn tracer_with(endpoint: &str, ratio: f64, patience: Patience) -> (Tracer, JoinHandle<()>) {
+fn tracer_with(endpoint: &str, ratio: f64, retry_policy: RetryPolicy) -> (Tracer, JoinHandle<()>) {
     let config = Config {
         endpoint: endpoint.to_owned(),
         ratio,
         node_id: 7,
         version: "1.2.3",
     };
-    Tracer::start_with(&config, &Handle::current(), patience).unwrap()
+    Tracer::start_with(&config, &Handle::current(), retry_policy).unwrap()
 }
 
 fn tracer(endpoint: &str, ratio: f64) -> Tracer {
@@ -287,12 +287,12 @@ async fn nobody_waits_for_a_collector_when_the_last_tracer_is_gone() {
         ..Behaviour::default()
     };
     let (endpoint, mut seen) = collector(behaviour).await;
-    let patience = Patience {
+    let retry_policy = RetryPolicy {
         pause_min: Duration::from_secs(86_400),
         age_max: Duration::MAX,
-        ..Patience::DEFAULT
+        ..RetryPolicy::DEFAULT
     };
-    let (tracer, sending) = tracer_with(&endpoint, 1.0, patience);
+    let (tracer, sending) = tracer_with(&endpoint, 1.0, retry_policy);
     drop(tracer.rare("fence"));
     seen.recv().await.unwrap();
     drop(tracer);

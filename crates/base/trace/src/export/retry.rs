@@ -14,7 +14,7 @@ const ASKED_MAX: Duration = Duration::from_secs(300);
 
 /// Limits for retries.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct RetryPolicy {
     /// The pause after a failed call. It doubles after each further one.
     pub pause_min: Duration,
     pub pause_max: Duration,
@@ -24,8 +24,8 @@ pub(crate) struct Patience {
     pub age_max: Duration,
 }
 
-impl Patience {
-    pub const DEFAULT: Patience = Patience {
+impl RetryPolicy {
+    pub const DEFAULT: RetryPolicy = RetryPolicy {
         pause_min: Duration::from_secs(1),
         pause_max: Duration::from_secs(30),
         calls_max: 5,
@@ -84,15 +84,15 @@ fn asked_pause(details: &[u8]) -> Option<Duration> {
 /// The pauses between calls to a collector.
 #[derive(Debug)]
 pub(super) struct Pauses {
-    patience: Patience,
+    retry_policy: RetryPolicy,
     next: Duration,
 }
 
 impl Pauses {
-    pub fn new(patience: Patience) -> Pauses {
+    pub fn new(retry_policy: RetryPolicy) -> Pauses {
         Pauses {
-            patience,
-            next: patience.pause_min,
+            retry_policy,
+            next: retry_policy.pause_min,
         }
     }
 
@@ -103,12 +103,12 @@ impl Pauses {
             Retry::After(asked) => asked.min(ASKED_MAX),
         };
         let pause = self.next.max(asked);
-        self.next = (2 * pause).min(self.patience.pause_max);
+        self.next = (2 * pause).min(self.retry_policy.pause_max);
         pause.mul_f64(1.0 + JITTER * random)
     }
 
     pub fn after_success(&mut self) {
-        self.next = self.patience.pause_min;
+        self.next = self.retry_policy.pause_min;
     }
 }
 
@@ -163,7 +163,7 @@ pub(super) mod tests {
 
     #[test]
     fn pauses_grow_and_obey() {
-        let mut pauses = Pauses::new(Patience::DEFAULT);
+        let mut pauses = Pauses::new(RetryPolicy::DEFAULT);
         let mut seconds = |asked, random| {
             let retry = Retry::After(Duration::from_secs(asked));
             pauses.after_failure(retry, random).as_secs_f64()

@@ -341,7 +341,7 @@ impl PreparedRun {
     async fn stable_since(&self, ownership: &Mutex<Ownership>, after: Duration) -> Option<Duration> {
         let began = Instant::now();
         let settle = self.args.settle_seconds.max(Duration::from_secs(1));
-        let patience = self.args.patience_seconds;
+        let wait_max = self.args.patience_seconds;
         let mut quiet = (Duration::ZERO, Instant::now());
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
@@ -355,7 +355,7 @@ impl PreparedRun {
             if complete && last_news > after && quiet.1.elapsed() > settle {
                 return Some(last_news);
             }
-            if began.elapsed() > patience {
+            if began.elapsed() > wait_max {
                 tracing::warn!(group = self.group, owned, "no stable assignment");
                 return None;
             }

@@ -123,12 +123,12 @@ impl Attach {
 
     async fn attach(&self, common: &Common) -> Result<(), Failure> {
         let (client, name) = (connect(common).await?, &self.name);
-        let (mirror, patient) = (
+        let (mirror, bucket_client) = (
             self.source.mirror(name, BucketOptions::default()),
-            patient(common).await?,
+            long_timeout_client(common).await?,
         );
         if self.preview.is_dry_run() {
-            let preview = patient.admin().preview_mirror(&mirror).await?;
+            let preview = bucket_client.admin().preview_mirror(&mirror).await?;
             let source = preview.bucket.as_ref().map(describe).unwrap_or_default();
             output::print(common.output, &json::preview(name, &preview), |_| {
                 text::paragraphs([source, text::preview(&preview)])
@@ -136,7 +136,11 @@ impl Attach {
             note_dry_run();
             return Ok(());
         }
-        print(common, &patient.admin().create_mirror(&mirror).await?, text::summary)?;
+        print(
+            common,
+            &bucket_client.admin().create_mirror(&mirror).await?,
+            text::summary,
+        )?;
         status::warn_of_pattern(&client.admin(), name).await;
         output::note(format_args!(
             "follow the progress with `klamm mirror status {name} --watch`"
@@ -190,7 +194,7 @@ impl TakeOver {
 }
 
 /// A client for requests that read the whole bucket, unless `--timeout` limits them.
-pub(super) async fn patient(common: &Common) -> Result<Client, Failure> {
+pub(super) async fn long_timeout_client(common: &Common) -> Result<Client, Failure> {
     let timeout = if common.waits_for_brokers() {
         common.timeout
     } else {

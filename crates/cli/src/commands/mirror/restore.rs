@@ -11,7 +11,7 @@ use klamm_client::admin::{Admin, AdminError, BucketOptions, Mirror, NewMirror, N
 use klamm_metadata::mirror::OMISSION_KINDS;
 use klamm_types::counted;
 
-use super::bucket::{Source, describe, patient};
+use super::bucket::{Source, describe, long_timeout_client};
 use super::losses::Losses;
 use super::status::PROGRESS_INTERVAL;
 use super::{is_unsupported, print, text};
@@ -65,14 +65,14 @@ impl Restore {
     }
 
     async fn restore(&self, common: &Common) -> Result<(), Failure> {
-        let (client, patient) = (connect(common).await?, patient(common).await?);
+        let (client, bucket_client) = (connect(common).await?, long_timeout_client(common).await?);
         let mut mirror = self.source.mirror(NAME, self.consent.options());
         let earlier = match client.admin().describe_mirror(NAME).await {
             Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => None,
             described => Some(described?).filter(|mirror| mirror.restores),
         };
         if self.preview.is_dry_run() || earlier.is_none() {
-            let losses = self.survey(common, &patient.admin(), &mirror).await?;
+            let losses = self.survey(common, &bucket_client.admin(), &mirror).await?;
             if self.preview.is_dry_run() {
                 output::print(common.output, &losses.json(), |_| losses.text())?;
                 note_dry_run();
@@ -96,7 +96,7 @@ impl Restore {
                  its topics and run `klamm mirror delete {NAME}`"
             )));
         }
-        patient.admin().create_mirror(&mirror).await?;
+        bucket_client.admin().create_mirror(&mirror).await?;
         let finished = self.consent.follow(common, &client.admin(), NAME).await?;
         print(common, &finished, outcome)?;
         warn_of_dependence(&client.admin()).await;

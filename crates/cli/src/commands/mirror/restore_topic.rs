@@ -3,7 +3,7 @@
 use klamm_client::ErrorCode;
 use klamm_client::admin::{Admin, NewMirror, PlanRate};
 
-use super::bucket::{PointChoice, describe, patient};
+use super::bucket::{PointChoice, describe, long_timeout_client};
 use super::restore::{Consent, in_terms_of_restore, outcome};
 use super::{json, limit, print, text};
 use crate::Common;
@@ -49,7 +49,7 @@ impl RestoreTopic {
         let mirror = self
             .mirror(&url.ok_or_else(|| Failure::refused("this cluster has no bucket, or its brokers are too old"))?)?;
         let name = &mirror.name;
-        let patient = patient(common).await?;
+        let bucket_client = long_timeout_client(common).await?;
         let has_begun = match admin.describe_mirror(name).await {
             Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => false,
             Ok(earlier) if !earlier.deleted_topics.is_empty() => {
@@ -60,7 +60,7 @@ impl RestoreTopic {
             described => described?.restores,
         };
         if self.preview.is_dry_run() || !has_begun {
-            let preview = patient.admin().preview_mirror(&mirror).await?;
+            let preview = bucket_client.admin().preview_mirror(&mirror).await?;
             let bytes = size(preview.topics.iter().filter_map(|topic| topic.bytes).sum());
             let shown = text::paragraphs([
                 preview.bucket.as_ref().map(describe).unwrap_or_default(),
@@ -77,7 +77,7 @@ impl RestoreTopic {
                 .check_complete(&preview.not_copied, "; nothing was changed");
             checked.inspect_err(|_| output::note(shown))?;
         }
-        patient.admin().create_mirror(&mirror).await?;
+        bucket_client.admin().create_mirror(&mirror).await?;
         let finished = self.consent.follow(common, admin, name).await?;
         print(common, &finished, outcome)?;
         Ok(admin.delete_mirror(name).await?)

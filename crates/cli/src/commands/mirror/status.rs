@@ -120,8 +120,8 @@ async fn catch_up(common: &Common, admin: &Admin, selection: &Selection) -> Resu
         // A topic that was just created at the source gets the time to appear.
         let is_empty = mirror.topics.is_empty() && !mirror.busy && mirror.error.is_none();
         empty_since = is_empty.then(|| empty_since.unwrap_or_else(Instant::now));
-        let patience = empty_cause(&mirror).map_or(common.timeout, |_| SETTLE_MAX);
-        if empty_since.is_some_and(|since| since.elapsed() >= patience) {
+        let wait_max = empty_cause(&mirror).map_or(common.timeout, |_| SETTLE_MAX);
+        if empty_since.is_some_and(|since| since.elapsed() >= wait_max) {
             return Err(no_topics(&mirror));
         }
         lag_max = lag_max.max(text::lag(&mirror));

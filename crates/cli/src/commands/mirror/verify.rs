@@ -92,7 +92,7 @@ pub async fn run(common: &Common, client: &Client, args: &Args) -> Result<(), Fa
             partition: TopicPartition::new(topic.name.as_str(), partition.partition.0),
             cleanup,
             promoted_at: partition.copied_end_offset,
-            patience: if is_copying { common.timeout } else { Duration::ZERO },
+            wait_max: if is_copying { common.timeout } else { Duration::ZERO },
         }));
     }
     for topic in &mirror.deleted_topics {

@@ -102,10 +102,10 @@ impl Dev {
         let told = format!("{verb} node {}", node.id);
         let failed = |error: anyhow::Error| refused(error.context(format!("cannot {told}")));
         if action == Action::Start {
-            let patience = if process.is_ending() { STOP_TIMEOUT } else { END_TIMEOUT };
+            let wait_max = if process.is_ending() { STOP_TIMEOUT } else { END_TIMEOUT };
             wait.note(format!("node {} is still running", node.id));
             // If the time runs out, the next check refuses the start.
-            let _ = timeout(patience, process.end()).await;
+            let _ = timeout(wait_max, process.end()).await;
         }
         allowed(action, process.state()).map_err(failed)?;
         match target {

@@ -17,7 +17,7 @@ use klamm_wire::{
 
 use super::core::{
     Call, ConsumerHeartbeatCall, ConsumerHeartbeatResponse, Identity, JoinCall, JoinResponse, JoinedMember, Response,
-    SyncCall, TopicFacts, TopicQuery,
+    SyncCall, TopicQuery, TopicSummary,
 };
 use super::offset_requests::{commit, committed, find_coordinator};
 use super::protocol::PROTOCOL_TYPE;
@@ -112,7 +112,7 @@ async fn topics(connection: &Connection, query: &TopicQuery, timeout: Duration) 
     let facts = answer.topics.iter().filter_map(|topic| {
         let exists = topic.error_code == 0;
         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        Some(TopicFacts {
+        Some(TopicSummary {
             name: Arc::from(topic.name?),
             id: TopicId(topic.topic_id),
             internal: topic.is_internal,

@@ -12,7 +12,7 @@ use klamm_wire::{
     decode_consumer_protocol, encode_versioned,
 };
 
-use super::assignor::{Assignor, MemberFacts};
+use super::assignor::{Assignor, MemberSubscription};
 use crate::consumer::record::TopicPartition;
 
 /// The version to encode; it has all fields that we know.
@@ -54,7 +54,7 @@ pub(crate) fn read_subscription(
     member_id: &str,
     instance_id: Option<&str>,
     bytes: &Bytes,
-) -> Result<MemberFacts, DecodeError> {
+) -> Result<MemberSubscription, DecodeError> {
     let message: ConsumerProtocolSubscription<'_> = decode_consumer_protocol(bytes).or_else(|_| {
         // kafka-go announces version 1, but sends only the fields of version 0.
         let mut reader = Reader::new(bytes);
@@ -70,7 +70,7 @@ pub(crate) fn read_subscription(
         .iter()
         .flat_map(|owned| partitions(owned.topic, &owned.partitions))
         .collect();
-    Ok(MemberFacts {
+    Ok(MemberSubscription {
         member_id: member_id.to_owned(),
         instance_id: instance_id.map(str::to_owned),
         topics: message.topics.iter().map(|&topic| Arc::from(topic)).collect(),
@@ -134,7 +134,7 @@ mod tests {
         for assignor in Assignor::ALL {
             let bytes = write_subscription(assignor, &subscribed).unwrap();
             let facts = read_subscription("m", Some("i"), &bytes).unwrap();
-            let expected = MemberFacts {
+            let expected = MemberSubscription {
                 member_id: "m".to_owned(),
                 instance_id: Some("i".to_owned()),
                 topics: subscribed.topics.clone(),

@@ -160,7 +160,7 @@ impl<T: Clone> Core<T> {
                 refresh_wanted = refresh;
                 flight.unknown |= unknown;
                 flight.state = FlightState::Due;
-                queue.retry_at = queue.retry_at.max(now + queue.patience(attempt, config.retry_backoff));
+                queue.retry_at = queue.retry_at.max(now + queue.backoff(attempt, config.retry_backoff));
             }
             Verdict::OutOfOrder | Verdict::IdentityLost if config.guarantee != Guarantee::Idempotent => {
                 queue.fail(index, refused(&answer, error::Effect::Possible), effects);
@@ -240,7 +240,7 @@ impl<T> Queue<T> {
     /// How long to wait after a refusal. Zero if another leader is known already. A new leader may learn of its
     /// election slightly later than this client, so the first retries come quickly: the wait is the time since the
     /// client learned of it.
-    fn patience(&self, attempt: Attempt, retry_backoff: Duration) -> Duration {
+    fn backoff(&self, attempt: Attempt, retry_backoff: Duration) -> Duration {
         if self.leader.is_some_and(|leader| leader != attempt.node) {
             return Duration::ZERO;
         }

@@ -26,7 +26,7 @@ async fn producer(fake: &Fake, api_timeout: Duration) -> TransactionalProducer {
     client.transactional_producer(config).await.unwrap()
 }
 
-fn patient() -> Duration {
+fn long_timeout() -> Duration {
     ClientConfig::new("").api_timeout
 }
 
@@ -45,7 +45,7 @@ fn send_offsets(transaction: &Transaction<'_>) -> impl Future<Output = Result<()
 #[tokio::test]
 async fn offsets_whose_sending_was_cancelled_prevent_the_commit() {
     let fake = Fake::start([Reaction::Wait]).await;
-    let mut producer = producer(&fake, patient()).await;
+    let mut producer = producer(&fake, long_timeout()).await;
     let transaction = producer.begin().await.unwrap();
     tokio::select! {
         sent = send_offsets(&transaction) => panic!("{sent:?}"),
@@ -73,7 +73,7 @@ async fn offsets_whose_sending_was_cancelled_prevent_the_commit() {
 async fn a_commit_whose_answer_was_lost_may_have_happened() {
     let fenced = Reaction::Answer(ErrorCode::ProducerFenced);
     let fake = Fake::start([DONE, Reaction::HangUp, fenced]).await;
-    let mut first = producer(&fake, patient()).await;
+    let mut first = producer(&fake, long_timeout()).await;
     let transaction = first.begin().await.unwrap();
     send_offsets(&transaction).await.unwrap();
     let failure = transaction.commit().await.unwrap_err();
@@ -82,7 +82,7 @@ async fn a_commit_whose_answer_was_lost_may_have_happened() {
 
     // The same if the program cancels the commit and asks again.
     let fake = Fake::start([DONE, Reaction::Wait, fenced]).await;
-    let mut second = producer(&fake, patient()).await;
+    let mut second = producer(&fake, long_timeout()).await;
     let transaction = second.begin().await.unwrap();
     send_offsets(&transaction).await.unwrap();
     tokio::select! {
@@ -94,7 +94,7 @@ async fn a_commit_whose_answer_was_lost_may_have_happened() {
 
     // Without a lost answer it is certain.
     let fake = Fake::start([DONE, fenced]).await;
-    let mut third = producer(&fake, patient()).await;
+    let mut third = producer(&fake, long_timeout()).await;
     let transaction = third.begin().await.unwrap();
     send_offsets(&transaction).await.unwrap();
     let failure = transaction.commit().await.unwrap_err();
@@ -134,7 +134,7 @@ async fn offsets_that_could_not_be_sent_in_time_mean_a_new_transaction() {
 async fn after_a_time_out_the_next_transaction_succeeds() {
     let aborted = Reaction::Answer(ErrorCode::InvalidTxnState);
     let fake = Fake::start([DONE, aborted]).await;
-    let mut producer = producer(&fake, patient()).await;
+    let mut producer = producer(&fake, long_timeout()).await;
     let transaction = producer.begin().await.unwrap();
     send_offsets(&transaction).await.unwrap();
     let failure = transaction.commit().await.unwrap_err();

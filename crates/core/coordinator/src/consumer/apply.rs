@@ -78,7 +78,7 @@ pub fn apply_transient(group: &mut Option<AnyGroup>, _at: At, change: &Transient
             }
         }
         Transient::TopicsChecked => group.topics_checked = true,
-        Transient::Settled => group.restless_since = None,
+        Transient::Settled => group.unstable_since = None,
     }
 }
 
@@ -105,7 +105,7 @@ impl Group {
                 self.epoch = value.epoch;
                 self.metadata_hash = value.metadata_hash;
                 self.moved = at.moment;
-                self.restless_since = self.restless_since.or(Some(at.wall));
+                self.unstable_since = self.unstable_since.or(Some(at.wall));
             }
             Record::ConsumerMember {
                 member,
@@ -202,5 +202,5 @@ impl Group {
 
 /// How long the present rebalance has lasted.
 pub(super) fn restless_ms(group: &Group, now: Timestamp) -> i64 {
-    group.restless_since.map_or(0, |since| (now.0 - since.0).max(0))
+    group.unstable_since.map_or(0, |since| (now.0 - since.0).max(0))
 }

@@ -90,7 +90,7 @@ fn join(draft: &mut Draft<'_>, call: &Join) -> Result<Joined, (ErrorCode, String
     // It may have replaced the last member that used the consumer protocol.
     if migration::only_classic_stay(draft, &BTreeSet::new()) {
         let cause = "the last member of the consumer protocol was replaced";
-        migration::to_classic(draft, &BTreeSet::new(), (!outcome.rests).then_some(cause));
+        migration::to_classic(draft, &BTreeSet::new(), (!outcome.is_stable).then_some(cause));
         return Ok(joined);
     }
     disarm(draft, &member_id, Timer::Join);

@@ -59,7 +59,7 @@ pub struct Group {
     /// When the group last made a step: a new epoch, new targets, a changed assignment or a removed member.
     pub(super) moved: Moment,
     /// When the present rebalance began; `None` if the group is stable.
-    pub(super) restless_since: Option<Timestamp>,
+    pub(super) unstable_since: Option<Timestamp>,
 }
 
 /// Values derived from the members and patterns.
@@ -97,7 +97,7 @@ impl Default for Group {
             timers: Arc::default(),
             topics_checked: false,
             moved: Moment(0),
-            restless_since: None,
+            unstable_since: None,
         }
     }
 }
@@ -121,7 +121,7 @@ impl Group {
         }
         self.timers = Arc::new(timers);
         self.moved = at.moment;
-        self.restless_since = (!self.at_rest()).then_some(at.wall);
+        self.unstable_since = (!self.is_stable()).then_some(at.wall);
     }
 
     /// See [`crate::group::Group::restart_waits`].
@@ -184,7 +184,7 @@ impl Group {
     }
 
     /// Whether all members have reached the newest targets.
-    pub(super) fn at_rest(&self) -> bool {
+    pub(super) fn is_stable(&self) -> bool {
         self.epoch <= self.target_epoch && self.index.settled == self.members.len()
     }
 

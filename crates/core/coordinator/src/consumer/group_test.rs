@@ -137,7 +137,7 @@ fn the_interval_is_short_while_steps_are_made() {
 
 /// One second for up to 200 members, then 5 ms per member, but never more than the heartbeat interval.
 #[test]
-fn the_interval_at_rest_grows_with_the_group() {
+fn the_stable_interval_grows_with_the_group() {
     let interval = |members: usize| {
         let mut world = Bench::new(Settings::default(), topics(&[("t", 1, 1)]));
         for member in 0..members {

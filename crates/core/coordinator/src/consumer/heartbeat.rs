@@ -38,7 +38,7 @@ impl Refusal {
 
 /// While a group rebalances, the heartbeat interval is the time since its last step divided by this number. In a stable
 /// group it is the whole time; it starts short because members often join shortly after one another.
-const PATIENCE: u32 = 4;
+const REBALANCE_INTERVAL_DIVISOR: u32 = 4;
 
 /// What each member adds to the longest heartbeat interval of its group.
 const SHARE: Duration = Duration::from_millis(5);
@@ -198,7 +198,7 @@ fn nothing_new(
         message: None,
         member: Some(call.member.clone()),
         member_epoch: member.epoch,
-        heartbeat_interval_ms: interval_ms(draft, group.members.len(), group.at_rest(), group.moved),
+        heartbeat_interval_ms: interval_ms(draft, group.members.len(), group.is_stable(), group.moved),
         assignment: tells.then(|| without_epochs(&member.assigned)),
     })
 }
@@ -403,7 +403,7 @@ fn reply(
         message: None,
         member: Some(id),
         member_epoch: member.epoch,
-        heartbeat_interval_ms: interval_ms(draft, outcome.members, outcome.rests, outcome.moved),
+        heartbeat_interval_ms: interval_ms(draft, outcome.members, outcome.is_stable, outcome.moved),
         assignment: tells.then(|| without_epochs(&member.assigned)),
     }
 }
@@ -424,9 +424,15 @@ fn owns_other(owned: Option<&PartitionsByTopic>, assigned: &AssignedPartitions) 
     })
 }
 
-fn interval_ms(draft: &Draft<'_>, members: usize, rests: bool, moved: Moment) -> i32 {
+fn interval_ms(draft: &Draft<'_>, members: usize, is_stable: bool, moved: Moment) -> i32 {
     let (settings, since) = (draft.settings, draft.at.moment.since(moved));
-    let interval = paced_interval(settings, settings.consumer_heartbeat_interval, members, rests, since);
+    let interval = paced_interval(
+        settings,
+        settings.consumer_heartbeat_interval,
+        members,
+        is_stable,
+        since,
+    );
     i32::try_from(interval.as_millis()).unwrap_or(i32::MAX)
 }
 
@@ -437,12 +443,16 @@ pub(crate) fn paced_interval(
     settings: &Settings,
     longest: Duration,
     members: usize,
-    rests: bool,
+    is_stable: bool,
     since_step: Duration,
 ) -> Duration {
     let long = resting_interval(settings, members).min(longest);
     let short = settings.consumer_reconcile_interval.min(long);
-    let interval = if rests { since_step } else { since_step / PATIENCE };
+    let interval = if is_stable {
+        since_step
+    } else {
+        since_step / REBALANCE_INTERVAL_DIVISOR
+    };
     interval.clamp(short, long)
 }
 

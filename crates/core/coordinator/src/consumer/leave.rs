@@ -107,8 +107,8 @@ pub fn tick(draft: &mut Draft<'_>) {
                 } else {
                     disarm(draft, "", Timer::Patterns);
                 }
-                let rested = consumer(draft).is_some_and(Group::at_rest);
-                targets::refresh(draft, None, rested);
+                let was_stable = consumer(draft).is_some_and(Group::is_stable);
+                targets::refresh(draft, None, was_stable);
             }
             Timer::Session => leaving.push((member.clone(), Removal::SessionExpired)),
             Timer::Revocation => leaving.push((member.clone(), Removal::RevocationTimedOut)),
@@ -145,7 +145,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, members: &[String], cause: &str) {
         migration::to_classic(draft, &leaving, Some(cause));
         return;
     }
-    let rested = consumer(draft).is_some_and(|group| group.at_rest());
+    let was_stable = consumer(draft).is_some_and(|group| group.is_stable());
     let records = RecordsOf(draft.name());
     let orphans = orphaned_patterns(draft, &leaving);
     for member in members {
@@ -164,7 +164,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, members: &[String], cause: &str) {
     let hash = consumer(draft).map_or(0, |group| targets::metadata_hash(group, topics));
     targets::raise(draft, hash);
     let is_empty = consumer(draft).is_some_and(|group| group.is_empty());
-    if rested && !is_empty {
+    if was_stable && !is_empty {
         draft.history(Happened::RebalanceStarted {
             cause: cause.to_owned(),
         });

@@ -42,7 +42,7 @@ pub enum Hearing {
 pub struct Outcome {
     pub member: Member,
     /// Whether the group is stable.
-    pub rests: bool,
+    pub is_stable: bool,
     /// How many members the group has.
     pub members: usize,
     pub moved: Moment,
@@ -53,7 +53,7 @@ pub fn advance(draft: &mut Draft<'_>, step: Step<'_>) -> Result<Outcome, Refusal
     let before = step.before.clone().unwrap_or_default();
     let names_changed = step.after.subscribed_names != before.subscribed_names;
     let pattern_changed = step.after.subscribed_regex != before.subscribed_regex;
-    let rested = consumer(draft).is_none_or(|group| group.is_empty() || group.at_rest());
+    let was_stable = consumer(draft).is_none_or(|group| group.is_empty() || group.is_stable());
     let tombstone = pattern_changed.then(|| tombstone_of_pattern(draft, &before)).flatten();
     if step.before.as_ref() != Some(&step.after) {
         draft.record(RecordsOf(draft.name()).member(step.id, Some(step.after.metadata())));
@@ -87,7 +87,7 @@ pub fn advance(draft: &mut Draft<'_>, step: Step<'_>) -> Result<Outcome, Refusal
         resolve_patterns(draft);
     }
     if unchecked || subscription == Subscription::Changed {
-        targets::refresh(draft, (subscription == Subscription::Changed).then(cause), rested);
+        targets::refresh(draft, (subscription == Subscription::Changed).then(cause), was_stable);
     }
     targets::update(draft);
     Ok(reconcile(draft, &step, subscription))
@@ -100,7 +100,7 @@ fn reconcile(draft: &mut Draft<'_>, step: &Step<'_>, subscription: Subscription)
     let Some(group) = consumer(draft) else {
         return Outcome {
             member: step.after.clone(),
-            rests: true,
+            is_stable: true,
             members: 1,
             moved: moment,
         };
@@ -133,8 +133,8 @@ fn reconcile(draft: &mut Draft<'_>, step: &Step<'_>, subscription: Subscription)
     );
     let settled = group.index.settled - was + usize::from(member.is_settled(target_epoch));
     let members = group.members.len();
-    let rests = group.epoch <= target_epoch && settled == members;
-    let ended = (rests && group.restless_since.is_some()).then(|| Happened::RebalanceEnded {
+    let is_stable = group.epoch <= target_epoch && settled == members;
+    let ended = (is_stable && group.unstable_since.is_some()).then(|| Happened::RebalanceEnded {
         generation: group.epoch,
         members,
         took_ms: restless_ms(group, now),
@@ -154,7 +154,7 @@ fn reconcile(draft: &mut Draft<'_>, step: &Step<'_>, subscription: Subscription)
     }
     Outcome {
         member,
-        rests,
+        is_stable,
         members,
         moved,
     }

@@ -26,13 +26,13 @@ pub fn topics_changed(draft: &mut Draft<'_>) {
     if group.is_empty() {
         return;
     }
-    let rested = group.at_rest();
+    let was_stable = group.is_stable();
     resolve_patterns(draft);
-    refresh(draft, None, rested);
+    refresh(draft, None, was_stable);
 }
 
 /// Raises the group's epoch if a subscription changed, in which case `cause` is given, or if the subscribed topics did.
-pub(super) fn refresh(draft: &mut Draft<'_>, cause: Option<String>, rested: bool) {
+pub(super) fn refresh(draft: &mut Draft<'_>, cause: Option<String>, was_stable: bool) {
     let topics = draft.topics;
     let Some(group) = consumer(draft) else {
         return;
@@ -40,7 +40,7 @@ pub(super) fn refresh(draft: &mut Draft<'_>, cause: Option<String>, rested: bool
     let hash = metadata_hash(group, topics);
     let (known_hash, checked) = (group.metadata_hash, group.topics_checked);
     if cause.is_some() || hash != known_hash {
-        if rested {
+        if was_stable {
             draft.history(Happened::RebalanceStarted {
                 cause: cause.unwrap_or_else(|| "the subscribed topics changed".to_owned()),
             });

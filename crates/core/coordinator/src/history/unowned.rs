@@ -22,7 +22,7 @@ use crate::topics::Topics;
 #[derive(Clone, Debug)]
 pub struct Watch {
     /// How long a partition may be without an owner before it is reported.
-    patience: Duration,
+    wait_max: Duration,
     /// By group, topic and partition.
     seen: BTreeMap<(String, String, i32), Seen>,
 }
@@ -40,9 +40,9 @@ enum Told {
 }
 
 impl Watch {
-    pub fn new(patience: Duration) -> Watch {
+    pub fn new(wait_max: Duration) -> Watch {
         Watch {
-            patience,
+            wait_max,
             seen: BTreeMap::new(),
         }
     }
@@ -61,7 +61,7 @@ impl Watch {
         }
         let mut entries: BTreeMap<(&str, &str), (Vec<i32>, Timestamp)> = BTreeMap::new();
         for ((group, topic, partition), seen) in &mut self.seen {
-            if seen.told == Told::No && at.moment.since(seen.since.moment) >= self.patience {
+            if seen.told == Told::No && at.moment.since(seen.since.moment) >= self.wait_max {
                 seen.told = Told::Yes;
                 let entry = entries.entry((group, topic)).or_insert((Vec::new(), seen.since.wall));
                 entry.0.push(*partition);

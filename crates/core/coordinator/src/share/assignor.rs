@@ -1,10 +1,10 @@
 //! Decides which members read which partitions.
 //!
-//! Topics with the same subscribers form a *pool*. Each partition of a pool has the same number of *seats*: the fewest
-//! that give every subscriber one. The subscribers' seat counts differ by at most one, and subscribers keep their seats
+//! Topics with the same subscribers form a *pool*. Each partition of a pool has the same number of *slots*: the fewest
+//! that give every subscriber one. The subscribers' slot counts differ by at most one, and subscribers keep their slots
 //! as far as that balance allows.
 //!
-//! A partition whose seats all belong to absent members is also *lent* to a present one. Loans change no seats, so a
+//! A partition whose slots all belong to absent members is also *lent* to a present one. Loans change no slots, so a
 //! member that returns finds its assignment unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,18 +17,18 @@ use crate::topics::{Topic, Topics};
 type Partition = (TopicId, i32);
 
 pub(super) struct Assigned {
-    pub seats: Targets,
-    /// The seats and the loans.
+    pub slots: Targets,
+    /// The slots and the loans.
     pub targets: Targets,
 }
 
 pub(super) fn assign(group: &Group, topics: &Topics) -> Assigned {
-    let mut seats: Targets = group.members.keys().map(|id| (id.clone(), BTreeMap::new())).collect();
-    let mut targets = seats.clone();
+    let mut slots: Targets = group.members.keys().map(|id| (id.clone(), BTreeMap::new())).collect();
+    let mut targets = slots.clone();
     let absent: BTreeSet<&str> = group.absent().collect();
     for (members, topics) in pools(group, topics) {
         let former = members.iter().map(|&id| {
-            let held = group.seats.get(id).unwrap_or(&group.members[id].assignment.partitions);
+            let held = group.slots.get(id).unwrap_or(&group.members[id].assignment.partitions);
             let of_topic = |id: TopicId| held.get(&id).into_iter().flatten().map(move |&number| (id, number));
             topics.iter().flat_map(|topic| of_topic(topic.id)).collect()
         });
@@ -36,13 +36,13 @@ pub(super) fn assign(group: &Group, topics: &Topics) -> Assigned {
             .iter()
             .flat_map(|topic| (0..).take(topic.partitions.len()).map(|number| (topic.id, number)))
             .collect();
-        let mut seated = seat(&partitions, &Vec::from_iter(former));
-        add(&mut seats, &members, &seated);
-        let present = members.iter().zip(&mut seated).filter(|(id, _)| !absent.contains(**id));
+        let mut filled = fill_slots(&partitions, &Vec::from_iter(former));
+        add(&mut slots, &members, &filled);
+        let present = members.iter().zip(&mut filled).filter(|(id, _)| !absent.contains(**id));
         lend(&partitions, present.map(|(_, held)| held).collect());
-        add(&mut targets, &members, &seated);
+        add(&mut targets, &members, &filled);
     }
-    Assigned { seats, targets }
+    Assigned { slots, targets }
 }
 
 fn add(targets: &mut Targets, members: &[&str], held: &[BTreeSet<Partition>]) {
@@ -84,25 +84,25 @@ fn pools<'a>(group: &'a Group, topics: &'a Topics) -> BTreeMap<Vec<&'a str>, Vec
 }
 
 /// The partitions of each member of a pool, given its former ones. A pool has at least one member.
-fn seat(partitions: &[Partition], former: &[BTreeSet<Partition>]) -> Vec<BTreeSet<Partition>> {
+fn fill_slots(partitions: &[Partition], former: &[BTreeSet<Partition>]) -> Vec<BTreeSet<Partition>> {
     let per_partition = former.len().div_ceil(partitions.len().max(1));
     let total = per_partition * partitions.len();
     let (quota, mut spare) = (total / former.len(), total % former.len());
-    let mut seats = Seats(partitions.iter().map(|&partition| (partition, per_partition)).collect());
-    let mut seated = vec![BTreeSet::new(); former.len()];
-    for (held, former) in seated.iter_mut().zip(former) {
-        seats.keep(held, former, quota);
+    let mut slots = FreeSlots(partitions.iter().map(|&partition| (partition, per_partition)).collect());
+    let mut filled = vec![BTreeSet::new(); former.len()];
+    for (held, former) in filled.iter_mut().zip(former) {
+        slots.keep(held, former, quota);
     }
-    for (held, former) in seated.iter_mut().zip(former) {
+    for (held, former) in filled.iter_mut().zip(former) {
         if spare > 0 {
-            seats.keep(held, former, quota + 1);
+            slots.keep(held, former, quota + 1);
             spare -= usize::from(held.len() > quota);
         }
     }
-    // The partitions with the most free seats come last, and are taken first.
-    let mut free: BTreeSet<_> = seats.0.into_iter().map(|(partition, free)| (free, partition)).collect();
+    // The partitions with the most free slots come last, and are taken first.
+    let mut free: BTreeSet<_> = slots.0.into_iter().map(|(partition, free)| (free, partition)).collect();
     for limit in [quota, quota + 1] {
-        for held in &mut seated {
+        for held in &mut filled {
             while held.len() < limit
                 && let Some(&(count @ 1.., partition)) = free.iter().rfind(|(_, partition)| !held.contains(partition))
             {
@@ -112,14 +112,14 @@ fn seat(partitions: &[Partition], former: &[BTreeSet<Partition>]) -> Vec<BTreeSe
             }
         }
     }
-    seated
+    filled
 }
 
-/// The number of free seats in each partition.
-struct Seats(BTreeMap<Partition, usize>);
+/// The number of free slots in each partition.
+struct FreeSlots(BTreeMap<Partition, usize>);
 
-impl Seats {
-    /// Gives a member its former seats that are still free, until it holds `limit` seats.
+impl FreeSlots {
+    /// Gives a member its former slots that are still free, until it holds `limit` slots.
     fn keep(&mut self, held: &mut BTreeSet<Partition>, former: &BTreeSet<Partition>, limit: usize) {
         for partition in former {
             if held.len() < limit
@@ -150,27 +150,27 @@ mod tests {
             former in vec(btree_set((Just(TopicId::ZERO), 0..14), 0..5), 1..30),
         ) {
             let all = partitions(count);
-            let seated = seat(&all, &former);
-            let fewest = seated.iter().map(BTreeSet::len).min().unwrap();
-            prop_assert!(fewest > 0 && seated.iter().all(|held| held.len() <= fewest + 1));
-            prop_assert_eq!(BTreeSet::from_iter(seated.iter().flatten()), BTreeSet::from_iter(&all));
+            let filled = fill_slots(&all, &former);
+            let fewest = filled.iter().map(BTreeSet::len).min().unwrap();
+            prop_assert!(fewest > 0 && filled.iter().all(|held| held.len() <= fewest + 1));
+            prop_assert_eq!(BTreeSet::from_iter(filled.iter().flatten()), BTreeSet::from_iter(&all));
             for partition in &all {
-                let readers = seated.iter().filter(|held| held.contains(partition)).count();
+                let readers = filled.iter().filter(|held| held.contains(partition)).count();
                 prop_assert!(readers <= former.len().div_ceil(all.len()));
             }
-            prop_assert_eq!(seat(&all, &seated), seated);
+            prop_assert_eq!(fill_slots(&all, &filled), filled);
         }
 
         #[test]
         fn loans_are_complete_and_balanced(count in 1..30, members in 1..12_usize, present in 1..12_usize) {
             let all = partitions(count);
-            let mut seated = seat(&all, &vec![BTreeSet::new(); members]);
-            seated.truncate(present);
-            let mut lent = seated.clone();
+            let mut filled = fill_slots(&all, &vec![BTreeSet::new(); members]);
+            filled.truncate(present);
+            let mut lent = filled.clone();
             lend(&all, lent.iter_mut().collect());
             prop_assert_eq!(BTreeSet::from_iter(lent.iter().flatten()), BTreeSet::from_iter(&all));
             let fewest = lent.iter().map(BTreeSet::len).min().unwrap();
-            for (own, with_loans) in seated.iter().zip(&lent) {
+            for (own, with_loans) in filled.iter().zip(&lent) {
                 prop_assert!(own.is_subset(with_loans) && with_loans.len() <= fewest + 1);
             }
         }
@@ -181,7 +181,7 @@ mod tests {
         let mut before = Vec::new();
         for old in 0..12 {
             before.push(BTreeSet::new());
-            let after = seat(&partitions(12), &before);
+            let after = fill_slots(&partitions(12), &before);
             assert!((0..old).all(|member| after[member].is_subset(&before[member])));
             before = after;
         }

@@ -27,7 +27,7 @@ pub struct Group {
     pub(super) topics: Arc<BTreeMap<TopicId, BTreeMap<PartitionId, Stored>>>,
     pub(super) sessions: BTreeMap<String, Session>,
     /// The targets without loans. Not logged: a new coordinator derives them from the members' assignments.
-    pub(super) seats: Arc<Targets>,
+    pub(super) slots: Arc<Targets>,
     pub(super) targets: Arc<Targets>,
     /// Whether the targets reflect the members, their presence and the topics.
     pub(super) has_current_targets: bool,
@@ -44,7 +44,7 @@ pub(super) struct Member {
 pub enum Transient {
     Session { member: String, session: Session },
     Presence { member: String, is_absent: bool },
-    Targets { seats: Arc<Targets>, targets: Arc<Targets> },
+    Targets { slots: Arc<Targets>, targets: Arc<Targets> },
     TopicsChanged,
 }
 
@@ -73,8 +73,8 @@ pub(crate) fn apply_transient(group: &mut Option<AnyGroup>, change: &Transient) 
                 group.has_current_targets = false;
             }
         }
-        Transient::Targets { seats, targets } => {
-            (group.seats, group.targets) = (seats.clone(), targets.clone());
+        Transient::Targets { slots, targets } => {
+            (group.slots, group.targets) = (slots.clone(), targets.clone());
             group.has_current_targets = true;
         }
         Transient::TopicsChanged => group.has_current_targets = false,

@@ -115,14 +115,14 @@ fn subscribe(draft: &mut Draft<'_>, known: Option<&Member>, call: &Heartbeat) {
 fn assign(draft: &mut Draft<'_>, shard: &Shard) -> Result<(), Refusal> {
     let topics = draft.topics;
     let group = current(draft);
-    let Assigned { seats, targets } = assignor::assign(group, topics);
+    let Assigned { slots, targets } = assignor::assign(group, topics);
     let differing = group.members.values().zip(targets.values());
     let differing = differing.filter(|(member, target)| member.assignment.partitions != **target);
     let newest_affected = differing.map(|(member, _)| member.assignment.epoch).max();
     let has_changed = newest_affected.is_some() && targets != *group.targets;
     let absent: Vec<&str> = group.absent().collect();
     let cause = match absent[..] {
-        _ if seats == targets => None,
+        _ if slots == targets => None,
         [] => None,
         [only] => Some(format!("absent: {only}")),
         [first, ref rest @ ..] => Some(format!("absent: {first} and {} more", rest.len())),
@@ -143,8 +143,8 @@ fn assign(draft: &mut Draft<'_>, shard: &Shard) -> Result<(), Refusal> {
         });
     }
     let assigned: BTreeSet<_> = targets.values().flat_map(|target| target.keys().copied()).collect();
-    let (seats, targets) = (Arc::new(seats), Arc::new(targets));
-    put(draft, Transient::Targets { seats, targets });
+    let (slots, targets) = (Arc::new(slots), Arc::new(targets));
+    put(draft, Transient::Targets { slots, targets });
     partitions::initialise(draft, shard, &assigned, &BTreeMap::new())
 }
 

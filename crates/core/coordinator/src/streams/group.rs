@@ -59,7 +59,7 @@ pub struct Group {
     /// When the group last made a step.
     pub(super) moved: Moment,
     /// When the present rebalance began.
-    pub(super) restless_since: Option<Timestamp>,
+    pub(super) unstable_since: Option<Timestamp>,
 }
 
 /// Values derived from the members.
@@ -94,7 +94,7 @@ pub(crate) fn apply_transient(group: &mut Option<AnyGroup>, change: &Transient) 
         Transient::Arm(member, timer, until) => Arc::make_mut(&mut group.timers).arm(member, *timer, *until),
         Transient::Disarm(member, timer) => Arc::make_mut(&mut group.timers).disarm(member, *timer),
         Transient::LaidOut(layout) => group.layout = (!group.is_empty()).then(|| layout.clone()),
-        Transient::Settled => group.restless_since = None,
+        Transient::Settled => group.unstable_since = None,
     }
 }
 
@@ -113,7 +113,7 @@ impl Default for Group {
             timers: Arc::default(),
             layout: None,
             moved: Moment(0),
-            restless_since: None,
+            unstable_since: None,
         }
     }
 }
@@ -183,7 +183,7 @@ impl Group {
     pub(crate) fn start(&mut self, at: At, settings: &Settings) {
         self.restart_waits(at, settings);
         self.moved = at.moment;
-        self.restless_since = (!self.is_empty() && !self.is_stable()).then_some(at.wall);
+        self.unstable_since = (!self.is_empty() && !self.is_stable()).then_some(at.wall);
     }
 
     /// Gives all sessions and revocations their full time.
@@ -254,7 +254,7 @@ impl Group {
             Record::Epoch(value) => {
                 self.stored = value.clone().unwrap_or_default();
                 if !self.is_empty() && self.needs_targets() {
-                    self.restless_since = self.restless_since.or(Some(at.wall));
+                    self.unstable_since = self.unstable_since.or(Some(at.wall));
                 }
             }
             Record::Topology(value) => self.set_topology(value.clone().unwrap_or_default()),
@@ -305,7 +305,7 @@ impl Group {
             Arc::make_mut(&mut self.timers).forget(&id);
         }
         if self.is_empty() {
-            (self.timers, self.layout, self.restless_since) = (Arc::default(), None, None);
+            (self.timers, self.layout, self.unstable_since) = (Arc::default(), None, None);
         }
     }
 }

@@ -197,7 +197,7 @@ fn is_reported(call: &Heartbeat, assignment: &Assignment) -> bool {
 fn end_rebalance(draft: &mut Draft<'_>) {
     let now = draft.at.wall;
     let group = current(draft);
-    if let Some(since) = group.restless_since.filter(|_| group.is_stable()) {
+    if let Some(since) = group.unstable_since.filter(|_| group.is_stable()) {
         let ended = Happened::RebalanceEnded {
             generation: group.stored.epoch,
             members: group.members.len(),

@@ -29,7 +29,7 @@ pub(crate) fn surroundings_changed(draft: &mut Draft<'_>, group: &Group) {
 pub(super) fn refresh(draft: &mut Draft<'_>, cause: Option<String>) -> Arc<Layout> {
     let (topics, standby_replicas) = (draft.topics, Some(draft.settings.streams_standby_replicas));
     let group = current(draft);
-    let (stored, is_empty, is_restless) = (group.stored.clone(), group.is_empty(), group.restless_since.is_some());
+    let (stored, is_empty, is_restless) = (group.stored.clone(), group.is_empty(), group.unstable_since.is_some());
     let (known, topology) = (group.layout.clone(), group.topology.clone());
     let layout = known.unwrap_or_else(|| {
         let layout = Arc::new(Layout::new(&topology, topics));

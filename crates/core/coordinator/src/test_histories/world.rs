@@ -188,7 +188,7 @@ impl World {
         const LOOK: Duration = Duration::from_secs(2);
         const WORK: Duration = Duration::from_secs(10);
         let end = self.at.moment + longest;
-        while let Err(unrest) = self.is_at_rest() {
+        while let Err(unrest) = self.check_stable() {
             assert!(
                 self.at.moment < end,
                 "no rest: {unrest}: {:#?}",
@@ -200,9 +200,9 @@ impl World {
         self.run(WORK);
         let after = self.watch.processed_count();
         assert!(
-            self.is_at_rest() == Ok(()),
+            self.check_stable() == Ok(()),
             "the rest did not last: {:?}",
-            self.is_at_rest()
+            self.check_stable()
         );
         assert!(
             after > before || self.stopped.iter().all(|stopped| *stopped),
@@ -210,7 +210,7 @@ impl World {
         );
     }
 
-    fn is_at_rest(&self) -> Result<(), String> {
+    fn check_stable(&self) -> Result<(), String> {
         let living = self.members.iter().zip(&self.stopped).filter(|(_, stopped)| !**stopped);
         let claims: Vec<Option<Claim>> = living.map(|(member, _)| member.claim()).collect();
         let claims: Option<Vec<Claim>> = claims.into_iter().collect();
@@ -311,7 +311,7 @@ impl World {
     }
 
     fn send(&mut self, member: usize, call: Call) {
-        let patience = match call {
+        let wait_max = match call {
             Call::Join(_) => Duration::from_secs(25),
             // Shorter than a session, so that a lost heartbeat does not cost a member its place.
             _ => Duration::from_secs(5),
@@ -319,7 +319,7 @@ impl World {
         let ticket = self.network.ticket(Waiting {
             member,
             call: call.clone(),
-            gives_up: self.at.moment + patience,
+            gives_up: self.at.moment + wait_max,
         });
         if self.chance(self.faults.lost) {
             return;

@@ -23,7 +23,7 @@ use crate::testing::topics;
 use crate::transactions::{self, Effect, MarkerAnswer, MarkersAnswered, TransactionVersion};
 
 /// How long a producer waits for an answer. By then the call was carried out or is lost.
-const PATIENCE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(8);
 const IDS: [&str; 2] = ["a", "b"];
 
 /// What happens at some time.
@@ -307,7 +307,7 @@ impl World {
         }
         self.number += 1;
         let again = Happening::Send { client, ticket };
-        self.happenings.insert((self.at.moment + PATIENCE, self.number), again);
+        self.happenings.insert((self.at.moment + TIMEOUT, self.number), again);
     }
 
     fn requested(&mut self, client: usize, ticket: u64, request: Request) {

@@ -133,7 +133,7 @@ impl<'a> Draft<'a> {
             what: call,
             until: self
                 .resumed_until
-                .unwrap_or(self.ground.at.moment + self.ground.settings.patience),
+                .unwrap_or(self.ground.at.moment + self.ground.settings.wait_max),
         });
     }
 

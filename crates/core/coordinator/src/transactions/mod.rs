@@ -16,7 +16,7 @@
 //! of a transaction raises it, so that late requests of earlier transactions are refused.
 //!
 //! A call that finds the last transaction still ending is parked until it is complete. Only after
-//! [`Settings::patience`] it gets CONCURRENT_TRANSACTIONS.
+//! [`Settings::wait_max`] it gets CONCURRENT_TRANSACTIONS.
 
 mod call;
 mod draft;
@@ -62,7 +62,7 @@ pub struct Settings {
     /// `transactional.id.expiration.ms`
     pub id_expiration: Duration,
     /// How long a call waits for the transaction before it to end.
-    pub patience: Duration,
+    pub wait_max: Duration,
     /// How many calls of one transactional id may wait. In transaction version 2 brokers call for the partitions that
     /// they lead, several times if the producer's batches arrive one after the other.
     pub parked_max: usize,
@@ -75,7 +75,7 @@ impl Default for Settings {
         Settings {
             timeout_max: Duration::from_secs(900),
             id_expiration: Duration::from_secs(7 * 86_400),
-            patience: Duration::from_secs(5),
+            wait_max: Duration::from_secs(5),
             parked_max: 100,
             marker_pause: Duration::from_millis(100),
         }

@@ -55,7 +55,7 @@ struct Waiting {
     request: Request,
     since: Moment,
     /// How long the caller waits for the reply.
-    patience: Duration,
+    wait_max: Duration,
 }
 
 #[derive(Debug)]
@@ -139,8 +139,8 @@ impl ActiveController {
     pub fn handle(&mut self, step: &mut Step<'_>, event: Event) {
         match event {
             Event::Request {
-                id, request, patience, ..
-            } => self.queue_request(step, id, request, patience),
+                id, request, wait_max, ..
+            } => self.queue_request(step, id, request, wait_max),
             Event::RequestAbandoned { id } => self.abandon(id),
             Event::ProposalOutcome { proposal, outcome } => self.proposal_ended(step, proposal, outcome),
             Event::Tick => self.tick(step),
@@ -159,7 +159,7 @@ impl ActiveController {
         self.take_up.release(step, &self.sessions);
     }
 
-    fn queue_request(&mut self, step: &mut Step<'_>, id: RequestId, request: Request, patience: Duration) {
+    fn queue_request(&mut self, step: &mut Step<'_>, id: RequestId, request: Request, wait_max: Duration) {
         if self.queue.len() >= step.settings.requests_max {
             let reply = undecided(
                 ErrorCode::RequestTimedOut,
@@ -172,7 +172,7 @@ impl ActiveController {
             id,
             request,
             since: step.now.moment,
-            patience,
+            wait_max,
         });
     }
 
@@ -315,8 +315,8 @@ impl ActiveController {
                 _ => decide::Claim::Free,
             };
             let reply = decide::decide(overlay, &waiting.request, claim);
-            // Waits at most half of the caller's patience, to leave time for everything else.
-            let hold_max = (step.now.moment + step.settings.take_up_wait_max).min(waiting.since + waiting.patience / 2);
+            // Waits at most half of the caller's timeout, to leave time for everything else.
+            let hold_max = (step.now.moment + step.settings.take_up_wait_max).min(waiting.since + waiting.wait_max / 2);
             let held_until = is_read_back(&waiting.request, &reply).then_some(hold_max);
             replies.push(Answer {
                 id: waiting.id,

@@ -74,7 +74,7 @@ pub enum Event {
         from: NodeId,
         request: Request,
         /// How long the caller waits for the reply.
-        patience: Duration,
+        wait_max: Duration,
     },
     /// The caller is gone. No reply will be sent; what was decided stays decided.
     RequestAbandoned { id: RequestId },

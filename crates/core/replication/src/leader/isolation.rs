@@ -8,7 +8,7 @@ use std::time::Duration;
 use klamm_types::Moment;
 
 use super::Leader;
-use super::peer::{Acked, PATIENCE_TIMES, Peer};
+use super::peer::{Acked, Peer, STALL_LAG_FACTOR};
 use crate::effect::{Effect, ReplaceReason};
 use crate::replica::Context;
 
@@ -48,7 +48,7 @@ impl Leader {
             wait = known
                 .wait
                 .saturating_mul(2)
-                .min(lag_time_max.saturating_mul(PATIENCE_TIMES));
+                .min(lag_time_max.saturating_mul(STALL_LAG_FACTOR));
             ctx.effects.push(Effect::AskToBeReplaced {
                 leader_epoch: self.epoch,
                 reason: ReplaceReason::Unreachable,

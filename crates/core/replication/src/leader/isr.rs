@@ -12,7 +12,7 @@ use klamm_types::{BrokerEpoch, Moment, NodeId, Offset};
 
 use super::Leader;
 use super::pace::SAMPLES;
-use super::peer::{PATIENCE_TIMES, Peer};
+use super::peer::{Peer, STALL_LAG_FACTOR};
 use super::pursuit::Pursuit;
 use crate::effect::{AlterPartition, Effect, ReplaceReason};
 use crate::event::{AlterAttempt, AlterOutcome};
@@ -222,7 +222,7 @@ impl Leader {
         };
         let next_check = |&node: &NodeId| {
             let times = if self.paces.is_congested(node) {
-                PATIENCE_TIMES
+                STALL_LAG_FACTOR
             } else {
                 1
             };
@@ -238,7 +238,7 @@ impl Leader {
         let lag_time_max = self.view.settings.lag_time_max;
         match self.lag_samples.late_at(end_offset, lag_time_max) {
             Some(behind) => Some(self.excused.get(&node).map_or(behind, |&until| until.max(behind))),
-            None => Some(self.paces.waiting_since(node)? + lag_time_max.saturating_mul(PATIENCE_TIMES)),
+            None => Some(self.paces.waiting_since(node)? + lag_time_max.saturating_mul(STALL_LAG_FACTOR)),
         }
     }
 
@@ -247,8 +247,8 @@ impl Leader {
         let settings = self.view.settings;
         let behind = self.behind_at(node, peer.durable_end(settings.durability))?;
         let receiving = peer.subscription.as_ref().and_then(|one| one.receiving.as_ref());
-        let patience = receiving.map(|receiving| receiving.late_at(settings.lag_time_max));
-        Some(patience.map_or(behind, |patience| patience.max(behind)))
+        let extended = receiving.map(|receiving| receiving.late_at(settings.lag_time_max));
+        Some(extended.map_or(behind, |extended| extended.max(behind)))
     }
 
     /// When the leader must ask, perhaps again, to be replaced because its own disk is slow.

@@ -129,7 +129,7 @@ const SAMPLES: u32 = 20;
 
 /// A large batch, or a stall of all replicas at once, may take this many times `replica.lag.time.max.ms`. With
 /// the default, which is short to detect dead followers early, this is as long as Kafka's default allows any follower.
-pub(super) const PATIENCE_TIMES: u32 = 15;
+pub(super) const STALL_LAG_FACTOR: u32 = 15;
 
 /// A follower that receives large batches in parts. As in Kafka's check of fetches, a follower that reaches the log end
 /// of an earlier check was in sync at the time of that check.
@@ -165,7 +165,7 @@ impl Receiving {
 
     /// When it falls, or fell, out of sync: it reports no more parts, or has been behind for too long.
     pub fn late_at(&self, lag_time_max: Duration) -> Moment {
-        (self.told + lag_time_max).min(self.in_sync + lag_time_max * PATIENCE_TIMES)
+        (self.told + lag_time_max).min(self.in_sync + lag_time_max * STALL_LAG_FACTOR)
     }
 }
 

@@ -56,7 +56,7 @@ impl Groups {
         Groups {
             inner: inner.clone(),
             surroundings: surroundings.clone(),
-            watch: history::Watch::new(inner.config.unowned_patience),
+            watch: history::Watch::new(inner.config.unowned_warning_delay),
             look: tokio::time::interval(LOOK_INTERVAL),
             has_groups: false,
         }

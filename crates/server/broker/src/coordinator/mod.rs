@@ -97,7 +97,7 @@ pub struct CoordinatorConfig {
     /// How long an entry is kept.
     pub history_retention: Duration,
     /// How long a partition with committed offsets may have no owner before a warning is logged.
-    pub unowned_patience: Duration,
+    pub unowned_warning_delay: Duration,
     /// How many brokers a new cluster will have, according to this node's configuration.
     pub brokers_expected: usize,
 }

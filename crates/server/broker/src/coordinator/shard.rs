@@ -27,7 +27,7 @@ use super::shards::{Ask, Stage};
 use crate::api::{Acks, ProduceRequest};
 
 /// How long an append may wait for its commit. Callers wait less long.
-const COMMIT_PATIENCE: Duration = Duration::from_secs(3600);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The pause between a refused append and the next load, because the cause may last.
 const RELOAD_PAUSE: Duration = Duration::from_millis(100);
 /// How long a new shard postpones ticks and news while its partition is below the minimum ISR. Their appends would be
@@ -200,16 +200,16 @@ impl<K: Kind> Served<'_, K> {
         }
         self.kind.look(self.source, self.core.shard());
         let due = self.instant(self.core.shard().next_deadline());
-        let patience = self.core.patience_ends();
-        let patience_ends = self.instant(patience);
+        let expiry = self.core.next_expiry();
+        let expires_at = self.instant(expiry);
         let is_held = self.is_under_min_isr() && Instant::now() < self.hold_ends;
         tokio::select! {
             biased;
             Some((commit, outcome)) = self.commits.next(), if !self.commits.is_empty() => self.committed(commit, outcome),
-            () = tokio::time::sleep_until(patience_ends), if patience.is_some() => {
-                let impatient = self.core.tell_the_impatient(self.now());
-                self.inner.metrics.unknown_outcomes.add(impatient.len() as u64);
-                self.answer(impatient);
+            () = tokio::time::sleep_until(expires_at), if expiry.is_some() => {
+                let expired = self.core.expire_calls(self.now());
+                self.inner.metrics.unknown_outcomes.add(expired.len() as u64);
+                self.answer(expired);
                 Ok(())
             }
             changed = self.published.changed(), if is_held => changed.map_err(|_| End::Stopping),
@@ -302,7 +302,7 @@ impl<K: Kind> Served<'_, K> {
             partition: self.source.partition,
             records: batches::build(kind, &records, self.wall())?.into_bytes(),
             acks: Acks::All,
-            timeout: COMMIT_PATIENCE,
+            timeout: COMMIT_TIMEOUT,
             transaction: None,
             sender: None,
         };

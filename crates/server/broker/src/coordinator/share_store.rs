@@ -21,7 +21,7 @@ use crate::partitions::ShareStoreCall;
 /// The requests in one message. Even the largest states then fit into [`super::peers::MESSAGE_BYTES_MAX`].
 const REQUESTS_MAX: usize = 64;
 /// How long a request is repeated before its share-partition gets [`StoreError::Unavailable`].
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// The metadata do not show when a new coordinator has finished loading, so it is polled at least this far apart.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 /// A longer pause is the time since the first attempt, divided by this number.
@@ -56,7 +56,7 @@ pub(super) async fn run(inner: Weak<Inner>) {
 async fn serve(inner: Arc<Inner>, group: Arc<str>, mut calls: Vec<ShareStoreCall>) {
     let mut stopping = inner.stopping.subscribe();
     tokio::select! {
-        _ = timeout(PATIENCE, repeat(&inner, &group, &mut calls)) => {}
+        _ = timeout(TIMEOUT, repeat(&inner, &group, &mut calls)) => {}
         _ = stopping.wait_for(|is_stopping| *is_stopping) => {}
     }
     for call in calls {

@@ -151,7 +151,7 @@ pub(super) fn config() -> CoordinatorConfig {
         commit_timeout: COMMIT_TIMEOUT,
         history_entries: 16,
         history_retention: Duration::from_secs(3600),
-        unowned_patience: Duration::from_secs(3600),
+        unowned_warning_delay: Duration::from_secs(3600),
         brokers_expected: 2,
     }
 }

@@ -17,7 +17,7 @@ use super::{Inner, TRANSACTIONS_TOPIC, topics};
 use crate::partitions::Unverified;
 
 /// How long a coordinator is looked for. The partitions wait a little longer.
-const PATIENCE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(8);
 /// The pause before a coordinator is asked again that is not there yet.
 const PAUSE: Duration = Duration::from_millis(50);
 /// The newest version of AddPartitionsToTxn, whose error codes are the most exact.
@@ -98,7 +98,7 @@ async fn answer(inner: Arc<Inner>, question: Question, asking: Asking) {
 
 /// Asks the coordinator, and waits for it if it is moving.
 pub(super) async fn ask(inner: &Inner, question: &Question) -> Result<(), ErrorCode> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     loop {
         let answer = ask_once(inner, question).await;
         // In transaction version 2, the producer may go on before its last transaction has ended.

@@ -22,7 +22,7 @@ use super::strangers::{Admission, Stranger};
 use super::{Accepted, DATA_PREFACE, DataServers, GrpcTls, Incoming, NodeTls, UNSENT_BYTES_MAX};
 use crate::closing::OrderlyStream;
 use crate::data_threads::DataThreads;
-use crate::lobby::Seat;
+use crate::pending_connections::PendingPermit;
 
 /// A connection that has not shown by then which kind it is gets closed.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -108,8 +108,8 @@ impl Acceptor {
     }
 
     /// Passes a connection to the runtime that it is meant for.
-    pub async fn sort(self: Arc<Self>, stream: TcpStream, peer: SocketAddr, mut seat: Seat) {
-        let sorted = seat
+    pub async fn sort(self: Arc<Self>, stream: TcpStream, peer: SocketAddr, mut pending_permit: PendingPermit) {
+        let sorted = pending_permit
             .unless_evicted(timeout(PREFACE_TIMEOUT, read_preface(stream)))
             .await;
         let (stream, lane) = match sorted
@@ -124,7 +124,7 @@ impl Acceptor {
             }
         };
         let (runtime, target) = match lane {
-            Lane::Control => return self.serve(stream, peer, Target::Control, seat).await,
+            Lane::Control => return self.serve(stream, peer, Target::Control, pending_permit).await,
             Lane::Data => {
                 if let Err(error) = klamm_os::socket::limit_unsent(&stream, UNSENT_BYTES_MAX) {
                     tracing::debug!(%peer, %error, "cannot limit a connection's unsent bytes on this system");
@@ -137,13 +137,13 @@ impl Acceptor {
             Lane::Kafka => (self.threads.next().clone(), Target::FrontEnd),
         };
         if let Ok(stream) = moved(stream, &runtime) {
-            runtime.spawn(async move { self.serve(stream, peer, target, seat).await });
+            runtime.spawn(async move { self.serve(stream, peer, target, pending_permit).await });
         }
     }
 
     /// Passes a connection on, after TLS is set up.
-    async fn serve(&self, stream: TcpStream, peer: SocketAddr, target: Target, seat: Seat) {
-        let served = match self.secured(stream, peer, seat).await {
+    async fn serve(&self, stream: TcpStream, peer: SocketAddr, target: Target, pending_permit: PendingPermit) {
+        let served = match self.secured(stream, peer, pending_permit).await {
             Ok(stream) if self.is_node(&stream) => {
                 if let NodeStream::Tls(_) = stream {
                     self.tls.nodes.add(peer.ip());
@@ -185,25 +185,34 @@ impl Acceptor {
     }
 
     /// Sets up TLS, if the other side begins it.
-    async fn secured(&self, stream: TcpStream, peer: SocketAddr, mut seat: Seat) -> Result<Accepted, Refusal> {
+    async fn secured(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        mut pending_permit: PendingPermit,
+    ) -> Result<Accepted, Refusal> {
         let traffic = Arc::new(Traffic::default());
-        let watched = |stream: TcpStream, seat| {
-            let stream = OrderlyStream::from(stream).seated(seat, Arc::clone(&traffic));
+        let watched = |stream: TcpStream, pending_permit| {
+            let stream = OrderlyStream::from(stream).with_pending_permit(pending_permit, Arc::clone(&traffic));
             Watched::new(stream, Arc::clone(&traffic))
         };
         let Some(certificates) = &self.tls.certificates else {
-            return Ok(NodeStream::Plain(watched(stream, seat)));
+            return Ok(NodeStream::Plain(watched(stream, pending_permit)));
         };
-        let first = seat
+        let first = pending_permit
             .unless_evicted(timeout(HANDSHAKE_TIMEOUT, first_byte(&stream)))
             .await;
         if first.and_then(Result::ok).ok_or(Refusal::Silent)?? != TLS_HANDSHAKE {
-            return Ok(NodeStream::Plain(watched(stream, seat)));
+            return Ok(NodeStream::Plain(watched(stream, pending_permit)));
         }
         let _permit = self.handshakes.take(peer.ip()).ok_or(Refusal::TooMany)?;
         // From here on, the limits for handshakes and strangers apply.
         traffic.admit();
-        let accepted = timeout(HANDSHAKE_TIMEOUT, tls::accept(certificates, watched(stream, seat))).await;
+        let accepted = timeout(
+            HANDSHAKE_TIMEOUT,
+            tls::accept(certificates, watched(stream, pending_permit)),
+        )
+        .await;
         accepted.map_err(|_| Refusal::Slow)?.map_err(Refusal::Tls)
     }
 

@@ -48,7 +48,7 @@ use kafka::FrontEnd;
 
 use crate::closing::OrderlyStream;
 use crate::data_threads::DataThreads;
-use crate::lobby::Lobby;
+use crate::pending_connections::PendingConnections;
 
 const DATA_PREFACE: &[u8; 6] = b"KDATA\n";
 /// Accepted connections that may wait for their server.
@@ -159,7 +159,7 @@ pub fn serve(listener: TcpListener, services: Services, stop: watch::Receiver<bo
             threads: services.data_threads,
         };
         let acceptor = Arc::new(Acceptor::new(servers, services.tls));
-        let mut lobby = Lobby::new(services.pending_connections_max);
+        let mut pending = PendingConnections::new(services.pending_connections_max);
         let mut stop = stop;
         loop {
             let accepted = tokio::select! {
@@ -169,8 +169,8 @@ pub fn serve(listener: TcpListener, services: Services, stop: watch::Receiver<bo
             match accepted {
                 Ok((stream, peer)) => {
                     klamm_transport::cut::connected().await;
-                    let seat = lobby.enter().await;
-                    tokio::spawn(Arc::clone(&acceptor).sort(stream, peer, seat));
+                    let pending_permit = pending.enter().await;
+                    tokio::spawn(Arc::clone(&acceptor).sort(stream, peer, pending_permit));
                 }
                 // Most likely the process is out of file descriptors: give it time to close some.
                 Err(error) => {
@@ -240,7 +240,7 @@ impl DataServers {
     }
 }
 
-/// Other HTTP/2 clients, such as health checks and port scanners, stay in the lobby.
+/// Other HTTP/2 clients, such as health checks and port scanners, stay pending.
 fn admit<B>(request: Request<B>) -> Request<B> {
     if request.uri().path().starts_with("/klamm.")
         && let Some(connection) = request.extensions().get::<ConnectionInfo>()

@@ -159,13 +159,13 @@ impl Lease {
     }
 
     /// Waits until an empty response can take `bytes`, and returns whether that happened in time. A connection with a
-    /// low priority waits at most for `patience`.
-    pub async fn wait_for(&self, bytes: usize, patience: Duration) -> bool {
+    /// low priority waits at most for `wait_max`.
+    pub async fn wait_for(&self, bytes: usize, wait_max: Duration) -> bool {
         let Some((memory, priority)) = self.with(|account| (Arc::clone(&account.memory), account.priority)) else {
             return true;
         };
         let cost = cost(&memory.records, bytes);
-        let deadline = Instant::now() + patience.min(WAIT_MAX);
+        let deadline = Instant::now() + wait_max.min(WAIT_MAX);
         while priority == Priority::Low && self.with(|account| account.free_bytes()) < Some(cost) {
             if Instant::now() >= deadline {
                 return false;

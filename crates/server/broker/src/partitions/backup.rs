@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Partitions;
 use super::state::command::{Command, Visitor};
-use super::state::health::Patience;
+use super::state::health::HangTolerance;
 
 /// The partitions of a worker that takes longer are left out.
 const ANSWER_MAX: Duration = Duration::from_secs(4);
@@ -46,7 +46,7 @@ impl Partitions {
         }
         let mut positions = Vec::with_capacity(asked.len());
         for (worker, answer) in asked {
-            let answered = timeout_at(deadline, workers.reply(worker, Patience::Read, answer)).await;
+            let answered = timeout_at(deadline, workers.reply(worker, HangTolerance::Read, answer)).await;
             positions.extend(answered.ok().flatten().flatten());
         }
         positions
@@ -64,7 +64,9 @@ impl Partitions {
         });
         let workers = &self.shared.workers;
         workers.send(partition, Command::Visit(partition, visitor));
-        workers.reply(workers.owner(partition), Patience::Read, answer).await
+        workers
+            .reply(workers.owner(partition), HangTolerance::Read, answer)
+            .await
     }
 
     pub(crate) fn compaction_holds(&self) -> &CompactionHolds {

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::Partitions;
 use super::state::directory::DirectoryStatus;
-use super::state::health::Patience;
+use super::state::health::HangTolerance;
 use crate::api::PartitionStatus;
 use crate::space::{Level, Room};
 
@@ -58,13 +58,13 @@ impl Partitions {
 
     /// The status of every hosted partition, except those whose disk is stalling.
     pub async fn statuses(&self) -> Vec<PartitionStatus> {
-        self.shared.workers.statuses(Patience::Read).await
+        self.shared.workers.statuses(HangTolerance::Read).await
     }
 
     /// The statuses of one directory's partitions; `None` if the directory is offline, or its leaders are held up.
     pub async fn statuses_in(&self, directory: DirectoryId) -> Option<Vec<PartitionStatus>> {
         let number = self.shared.directory(directory)?.number;
-        self.shared.workers.statuses_in(number, Patience::Write).await
+        self.shared.workers.statuses_in(number, HangTolerance::Write).await
     }
 
     /// The logs that recovery has found and no replica uses yet.
@@ -74,7 +74,7 @@ impl Partitions {
 
     /// The status of every hosted partition. Waits for a stalling disk until it responds or fails.
     pub async fn complete_statuses(&self) -> Vec<PartitionStatus> {
-        self.shared.workers.statuses(Patience::Endless).await
+        self.shared.workers.statuses(HangTolerance::Endless).await
     }
 
     /// The unfinished moves of hosted replicas.

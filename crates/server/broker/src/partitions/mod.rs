@@ -52,8 +52,8 @@ use crate::metrics::Metrics;
 use crate::replica_streams::{Identity, ReplicaService};
 use crate::validation::Validation;
 use state::command::{Command, applying};
-use state::health::{Health, Patience};
-use state::workers::Pulse;
+use state::health::{HangTolerance, Health};
+use state::workers::BusyTimer;
 use stop::Housekeeper;
 
 pub use backup::Position;
@@ -94,7 +94,7 @@ pub struct Applied {
 impl Applied {
     /// Does not wait for a disk that stalls, because the other disks' clients need the image.
     pub async fn wait(self) {
-        let stalls = self.healths.iter().map(|health| health.exhausted(Patience::Read));
+        let stalls = self.healths.iter().map(|health| health.exhausted(HangTolerance::Read));
         let mut stalls: FuturesUnordered<_> = stalls.collect();
         tokio::select! {
             // Nothing is ever sent: dropping the guard is the signal.
@@ -236,7 +236,12 @@ impl Partitions {
 
     /// Whether a worker has been at one command for so long, such as a write that the disk holds up.
     pub fn is_held_up(&self, worker: usize, time: Duration) -> bool {
-        let since = self.shared.workers.pulses().get(worker).and_then(Pulse::busy_since);
+        let since = self
+            .shared
+            .workers
+            .busy_timers()
+            .get(worker)
+            .and_then(BusyTimer::busy_since);
         since.is_some_and(|since| self.shared.clock.moment().since(since) >= time)
     }
 

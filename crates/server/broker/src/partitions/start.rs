@@ -325,7 +325,7 @@ fn open_logs(
     for partition in scan.partitions {
         let (sender, recovery) = (sender.clone(), recovery.clone());
         let (shared, here) = (Arc::clone(shared), Arc::clone(directory));
-        directory.threads.background.submit_owed(move || {
+        directory.threads.background.submit_required(move || {
             let opened = open_log(&shared, &here, &recovery, &partition);
             // The clone must be gone before the last sender is: `Recovery::finish` follows.
             drop(recovery);

@@ -16,7 +16,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::Partitions;
 use super::state::command::{Command, Visitor};
-use super::state::health::Patience;
+use super::state::health::HangTolerance;
 use super::state::shared::Shared;
 use crate::controllers::Controllers;
 use crate::tier::{Replicas, Tier};
@@ -113,6 +113,6 @@ impl Port {
         let visitor: Visitor = Box::new(move |replica, log| drop(reply.send(look((replica, log)))));
         let worker = shared.workers.owner(partition);
         shared.workers.send(partition, Command::Visit(partition, visitor));
-        shared.workers.reply(worker, Patience::Write, answer).await?
+        shared.workers.reply(worker, HangTolerance::Write, answer).await?
     }
 }

@@ -71,7 +71,7 @@ impl BrokerService {
             id,
             from,
             request,
-            patience: limit,
+            wait_max: limit,
             reply,
             trace,
         };

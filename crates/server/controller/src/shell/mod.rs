@@ -42,7 +42,7 @@ pub enum Input {
         from: NodeId,
         request: Box<Request>,
         /// How long the caller waits for the reply.
-        patience: Duration,
+        wait_max: Duration,
         reply: oneshot::Sender<ControllerReply>,
         /// The span that waits for the reply, if the request is sampled.
         trace: Option<Context>,
@@ -178,7 +178,7 @@ impl Shell {
                 id,
                 from,
                 request,
-                patience,
+                wait_max,
                 reply,
                 trace,
             } => {
@@ -194,7 +194,7 @@ impl Shell {
                     id,
                     from,
                     request,
-                    patience,
+                    wait_max,
                 };
                 self.step(event).await
             }

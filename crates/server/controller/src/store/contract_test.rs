@@ -297,7 +297,7 @@ fn the_model_keeps_the_contract() {
 }
 
 /// The number of seeds in which a planted bug has to break the contract five times.
-const PATIENCE: usize = 500;
+const SEEDS_MAX: usize = 500;
 
 #[test]
 fn planted_bugs_break_the_contract() {
@@ -307,9 +307,9 @@ fn planted_bugs_break_the_contract() {
         Planted::PurgeBeforeSnapshot,
         Planted::TruncateFromStart,
     ] {
-        let broken = (0..PATIENCE).filter(|seed| crash_the_model(*seed as u64, Some(bug)).is_err());
+        let broken = (0..SEEDS_MAX).filter(|seed| crash_the_model(*seed as u64, Some(bug)).is_err());
         let caught: Vec<usize> = broken.take(5).collect();
         println!("{bug:?}: seeds {caught:?}");
-        assert_eq!(caught.len(), 5, "{bug:?} in {PATIENCE} seeds");
+        assert_eq!(caught.len(), 5, "{bug:?} in {SEEDS_MAX} seeds");
     }
 }

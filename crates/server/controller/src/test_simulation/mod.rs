@@ -7,6 +7,7 @@
 
 mod clients;
 mod environment;
+mod faults;
 mod judge;
 mod network;
 mod node;
@@ -14,7 +15,6 @@ mod operator;
 mod plan;
 mod report;
 mod slow;
-mod weather;
 mod world;
 
 use std::cell::RefCell;

@@ -88,11 +88,11 @@ fn summarize(reports: &[Report], seconds: f64) {
 }
 
 /// The number of seeds in which a planted bug has to be caught as often as required.
-const PATIENCE: u64 = 300;
+const SEEDS_MAX: u64 = 300;
 
 /// The first seeds in which a bug is caught.
 fn caught(bug: Planted, times: usize) -> Vec<u64> {
-    let seeds = (0..PATIENCE).filter(|seed| match run(*seed, Some(bug)) {
+    let seeds = (0..SEEDS_MAX).filter(|seed| match run(*seed, Some(bug)) {
         Ok(_) => false,
         Err(failure) => {
             let broken = failure.broken.lines().next().unwrap_or_default();
@@ -135,6 +135,6 @@ fn planted_bugs_are_caught() {
     }
     assert!(
         table.iter().all(|(_, seeds)| seeds.len() == times),
-        "not caught {times} times in {PATIENCE} seeds"
+        "not caught {times} times in {SEEDS_MAX} seeds"
     );
 }

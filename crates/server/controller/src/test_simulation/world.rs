@@ -12,11 +12,11 @@ use turmoil::Sim;
 
 use super::clients::{Client, History};
 use super::environment::Environment;
+use super::faults::{ActiveFaults, Links};
 use super::judge::Judge;
 use super::node::{self, Setup, address, name};
 use super::plan::Plan;
 use super::report::{Failure, Report, Timeline, Watchdog};
-use super::weather::{Links, Weather};
 use super::{Loss, Planted, Simulation, network};
 use crate::Timing;
 
@@ -78,7 +78,7 @@ pub struct World {
     pub links: Links,
     pub timeline: Timeline,
     pub at_ms: u64,
-    pub weather: Weather,
+    pub faults: ActiveFaults,
     pub history: Rc<RefCell<History>>,
     environment: Environment,
     stopping: Rc<Cell<bool>>,
@@ -129,7 +129,7 @@ impl World {
             nodes,
             links,
             at_ms: 0,
-            weather: Weather::default(),
+            faults: ActiveFaults::default(),
             history: Rc::new(RefCell::new(history)),
             environment: Environment::OneRack,
             stopping: Rc::default(),
@@ -227,20 +227,20 @@ impl World {
 
     fn report(&self, healed_in_ms: u64) -> Report {
         let history = self.history.borrow();
-        let weather = &self.weather;
+        let faults = &self.faults;
         let truncations = super::truncations();
         Report {
             leaderships: self.judge.leaderships(),
             snapshots_installed: self.judge.snapshots_installed,
             voter_changes: history.voter_changes,
             unsafe_changes: history.unsafe_changes,
-            changes_interrupted: weather.changes_interrupted,
-            crashes: weather.crashes,
-            crashes_with_loss: weather.crashes_with_loss,
+            changes_interrupted: faults.changes_interrupted,
+            crashes: faults.crashes,
+            crashes_with_loss: faults.crashes_with_loss,
             truncations: truncations.count,
             truncated_max: truncations.entries_max,
-            stores_lost: weather.stores_lost,
-            copies_restored: weather.copies_restored,
+            stores_lost: faults.stores_lost,
+            copies_restored: faults.copies_restored,
             writes: history.writes_acknowledged,
             unknown: history.unknown(),
             healed_in_ms,
@@ -274,7 +274,7 @@ impl World {
                 .controller
                 .as_ref()
                 .is_some_and(|controller| controller.node.stored().replaces_lost);
-            if refused && !self.weather.replaced.contains(id) {
+            if refused && !self.faults.replaced.contains(id) {
                 return Err(format!("{id} refuses a store that only crashed"));
             }
             self.judge.look(*id, &observed)?;
@@ -288,7 +288,7 @@ impl World {
                 return Err(format!("{dials} connections were dialled in a second: somebody spins"));
             }
         }
-        self.change_weather();
+        self.advance_faults();
         Ok(())
     }
 

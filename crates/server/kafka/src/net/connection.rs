@@ -161,7 +161,7 @@ impl Connection {
                 Event::Filled(Ok(Filled::End)) => self.peer_ended(),
                 Event::Filled(Err(error)) => self.ending = Some(error.into()),
                 Event::Timer if self.paused_until.is_some() => self.refresh_quotas(),
-                Event::Timer => self.check_patience(timer.as_mut())?,
+                Event::Timer => self.check_timeout(timer.as_mut())?,
                 Event::Crowded if self.silent_since.is_some_and(|since| since.elapsed() >= SILENCE_MAX) => {
                     return Err(Closed::Silent);
                 }
@@ -381,14 +381,14 @@ impl Connection {
 
     async fn flush(&mut self) -> Result<(), WriteError> {
         let idle_max = self.client.idle_max;
-        let patience = self.login_until.map_or(idle_max, |_| LOGIN_MAX.min(idle_max));
+        let wait_max = self.login_until.map_or(idle_max, |_| LOGIN_MAX.min(idle_max));
         if self.outgoing.send_now(&mut self.stream)? {
             return Ok(());
         }
         let memory = &self.client.shared.responses;
         Box::pin(
             self.outgoing
-                .send_within(&mut self.stream, patience, memory, &self.client.response_memory),
+                .send_within(&mut self.stream, wait_max, memory, &self.client.response_memory),
         )
         .await
     }
@@ -410,7 +410,7 @@ impl Connection {
         self.alone = None;
     }
 
-    fn patience(&self) -> Duration {
+    fn wait_max(&self) -> Duration {
         let settings = &self.client.shared.settings;
         if self.reader.holds_memory() {
             settings.stalled_max.min(self.client.idle_max)
@@ -421,18 +421,18 @@ impl Connection {
 
     /// When the client has been silent for too long, or should have logged in.
     fn deadline(&self) -> Instant {
-        let silent = self.last_active + self.patience();
+        let silent = self.last_active + self.wait_max();
         self.login_until.map_or(silent, |until| until.min(silent))
     }
 
     /// The timer only triggers this check; it is not reset for every request.
-    fn check_patience(&mut self, timer: Pin<&mut Sleep>) -> Result<(), Closed> {
+    fn check_timeout(&mut self, timer: Pin<&mut Sleep>) -> Result<(), Closed> {
         let deadline = self.deadline();
         if !self.in_flight.is_empty() {
-            let patience = self
+            let wait_max = self
                 .login_until
-                .map_or(self.patience(), |_| LOGIN_MAX.min(self.patience()));
-            timer.reset(Instant::now() + patience);
+                .map_or(self.wait_max(), |_| LOGIN_MAX.min(self.wait_max()));
+            timer.reset(Instant::now() + wait_max);
         } else if deadline > Instant::now() {
             timer.reset(deadline);
         } else if self.login_until.is_some() {

@@ -59,7 +59,7 @@ impl Outgoing {
     pub async fn send_within(
         &mut self,
         stream: &mut Transport,
-        patience: Duration,
+        wait_max: Duration,
         memory: &ResponseMemory,
         lease: &Lease,
     ) -> Result<(), WriteError> {
@@ -70,14 +70,14 @@ impl Outgoing {
         loop {
             let unsent = self.unsent_bytes();
             let [low, high] = [Priority::Low, Priority::High].map(|priority| memory.shortages(priority));
-            if let Ok(sent) = timeout(CHECK_INTERVAL, self.send(stream, patience)).await {
+            if let Ok(sent) = timeout(CHECK_INTERVAL, self.send(stream, wait_max)).await {
                 return sent;
             }
             let sent = unsent - self.unsent_bytes();
             if sent > 0 {
                 read_at = Instant::now();
-            } else if read_at.elapsed() >= patience {
-                return Err(WriteError::Stalled(patience));
+            } else if read_at.elapsed() >= wait_max {
+                return Err(WriteError::Stalled(wait_max));
             }
             if sent >= PROGRESS_BYTES_MIN {
                 progressed_at = Instant::now();
@@ -99,26 +99,26 @@ impl Outgoing {
         self.chunks.iter().map(Bytes::len).sum()
     }
 
-    /// Sends everything. Gives up if the peer reads nothing for as long as `patience`. Cancel safe.
-    pub async fn send(&mut self, stream: &mut Transport, patience: Duration) -> Result<(), WriteError> {
+    /// Sends everything. Gives up if the peer reads nothing for as long as `wait_max`. Cancel safe.
+    pub async fn send(&mut self, stream: &mut Transport, wait_max: Duration) -> Result<(), WriteError> {
         match stream {
-            Transport::Plain(stream) => self.send_plain(stream, patience).await?,
-            Transport::Tls(stream) => Box::pin(self.send_to(stream.as_mut(), patience)).await?,
-            Transport::Node(stream) => Box::pin(self.send_to(stream, patience)).await?,
+            Transport::Plain(stream) => self.send_plain(stream, wait_max).await?,
+            Transport::Tls(stream) => Box::pin(self.send_to(stream.as_mut(), wait_max)).await?,
+            Transport::Node(stream) => Box::pin(self.send_to(stream, wait_max)).await?,
         }
         // Release the queue's memory, because the connection may be idle from now on.
         *self = Outgoing::default();
         Ok(())
     }
 
-    async fn send_plain(&mut self, stream: &TcpStream, patience: Duration) -> Result<(), WriteError> {
+    async fn send_plain(&mut self, stream: &TcpStream, wait_max: Duration) -> Result<(), WriteError> {
         while !self.chunks.is_empty() {
             match self.try_send(stream) {
                 Ok(()) => {}
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-                    timeout(patience, stream.writable())
+                    timeout(wait_max, stream.writable())
                         .await
-                        .map_err(|_| WriteError::Stalled(patience))??;
+                        .map_err(|_| WriteError::Stalled(wait_max))??;
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -127,18 +127,18 @@ impl Outgoing {
     }
 
     /// For what is no plain socket.
-    async fn send_to(&mut self, stream: &mut (impl AsyncWrite + Unpin), patience: Duration) -> Result<(), WriteError> {
-        let stalled = |_| WriteError::Stalled(patience);
+    async fn send_to(&mut self, stream: &mut (impl AsyncWrite + Unpin), wait_max: Duration) -> Result<(), WriteError> {
+        let stalled = |_| WriteError::Stalled(wait_max);
         while !self.chunks.is_empty() {
             let sent = {
                 let (slices, count) = self.slices();
-                timeout(patience, stream.write_vectored(&slices[..count]))
+                timeout(wait_max, stream.write_vectored(&slices[..count]))
                     .await
                     .map_err(stalled)??
             };
             self.advance(sent);
         }
-        Ok(timeout(patience, stream.flush()).await.map_err(stalled)??)
+        Ok(timeout(wait_max, stream.flush()).await.map_err(stalled)??)
     }
 
     fn try_send(&mut self, stream: &TcpStream) -> std::io::Result<()> {
@@ -220,9 +220,9 @@ mod tests {
         let mut server = Transport::Plain(listener.accept().await.unwrap().0);
         let mut outgoing = Outgoing::default();
         outgoing.push(vec![Bytes::from(vec![0; 64 << 20])]);
-        let patience = Duration::from_secs(5);
+        let wait_max = Duration::from_secs(5);
         assert!(
-            matches!(outgoing.send(&mut server, patience).await, Err(WriteError::Stalled(waited)) if waited == patience)
+            matches!(outgoing.send(&mut server, wait_max).await, Err(WriteError::Stalled(waited)) if waited == wait_max)
         );
     }
 }

@@ -47,7 +47,7 @@ const ROUNDS: u64 = 20_000;
 const ROUNDS_PER_CONNECTION: u64 = 20;
 const AT_ONCE: u64 = 50;
 /// How long the node may take to end a connection. A client has 30 s for its login.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const PASSWORD: &str = "a long password";
 /// Stands in the answers of all requests that need a login.
@@ -148,7 +148,7 @@ impl Node {
             let _ = stream.shutdown().await;
             let _ = stream.read_to_end(&mut answers).await;
         };
-        timeout(PATIENCE, all).await.expect("the connection ends");
+        timeout(TIMEOUT, all).await.expect("the connection ends");
         answers
     }
 

@@ -24,7 +24,7 @@ use crate::streams_groups::{ask_for, cause_for};
 use crate::world::{Part, World};
 
 /// Far below the throttle times of tiny quotas.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sets the default quota of all users or all addresses.
 pub fn set(front: &Front, kind: Kind, value: Option<f64>) {
@@ -66,7 +66,7 @@ async fn produce_throttle(client: &mut Client, bytes: usize) -> i32 {
 }
 
 async fn wait_for_batches(front: &Front, count: usize) {
-    timeout(PATIENCE, front.fake.until(|state| state.handed.len() == count))
+    timeout(TIMEOUT, front.fake.until(|state| state.handed.len() == count))
         .await
         .unwrap();
 }
@@ -90,10 +90,10 @@ async fn ten_connections_without_acknowledgements_share_a_quota_and_lose_nothing
 async fn the_response_comes_at_once_and_removing_the_quota_ends_the_pause() {
     let front = front(Kind::ProducerByteRate, 10.0).await;
     let mut client = front.client().await;
-    let throttle = timeout(PATIENCE, produce_throttle(&mut client, 2000)).await.unwrap();
+    let throttle = timeout(TIMEOUT, produce_throttle(&mut client, 2000)).await.unwrap();
     assert!((170_000..220_000).contains(&throttle), "{throttle}");
     set(&front, Kind::ProducerByteRate, None);
-    assert_eq!(timeout(PATIENCE, produce_throttle(&mut client, 2000)).await, Ok(0));
+    assert_eq!(timeout(TIMEOUT, produce_throttle(&mut client, 2000)).await, Ok(0));
 }
 
 #[tokio::test]

@@ -20,7 +20,7 @@ use crate::client::{Client, Front};
 use crate::fake::{Fake, FakeBackend};
 use crate::world::{Part, World, hint, partition};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const ACCEPT: i8 = 1;
 const RENEW: i8 = 4;
 
@@ -186,7 +186,7 @@ async fn waiting_client(front: &Front) -> Client {
     front.fake.with(|state| state.shares.is_waiting = true);
     let mut client = front.client().await;
     client.send(&request(0), 2).await;
-    timeout(PATIENCE, front.fake.until(|state| !state.shares.requests.is_empty()))
+    timeout(TIMEOUT, front.fake.until(|state| !state.shares.requests.is_empty()))
         .await
         .unwrap();
     client
@@ -209,7 +209,7 @@ async fn a_closed_or_reset_connection_releases_its_locks_while_fetches_wait() {
         socket2::SockRef::from(&client.stream).set_linger(linger).unwrap();
         drop(client);
         let released = front.fake.until(|state| state.shares.released == [partition(0)]);
-        assert_eq!(timeout(PATIENCE, released).await, Ok(()), "linger {linger:?}");
+        assert_eq!(timeout(TIMEOUT, released).await, Ok(()), "linger {linger:?}");
     }
 }
 
@@ -222,7 +222,7 @@ async fn a_byte_quota_withholds_records_but_not_acknowledgements() {
     let response = reply.read::<ShareFetchRequest<'_>>();
     let data = &response.responses[0].partitions[0];
     assert_eq!((response.throttle_time_ms, data.records.len()), (0, 5000));
-    let acknowledged = timeout(PATIENCE, fetch(&mut client, "a", 1, Some(ACCEPT))).await;
+    let acknowledged = timeout(TIMEOUT, fetch(&mut client, "a", 1, Some(ACCEPT))).await;
     assert_eq!(acknowledged.unwrap().unwrap()[0], [ErrorCode::None; 2]);
     client.call(&request(2), 2).await;
     // A new connection inherits the debt, and a new quota ends it.
@@ -249,7 +249,7 @@ async fn a_time_quota_pauses_only_excess_requests_and_extends_the_locks() {
     }
     assert_eq!(paused, [false, false, false, false, true]);
     let extended = front.fake.until(|state| !state.shares.extended.is_zero());
-    assert_eq!(timeout(PATIENCE, extended).await, Ok(()));
+    assert_eq!(timeout(TIMEOUT, extended).await, Ok(()));
 }
 
 #[tokio::test]
@@ -282,7 +282,7 @@ async fn a_deposed_leader_waits_until_it_can_name_its_successor() {
     front.fake.with(|state| state.errors.insert(partition(0), deposed));
     let mut client = front.client().await;
     client.send(&request(0), 1).await;
-    timeout(PATIENCE, front.fake.until(|state| state.image_awaited))
+    timeout(TIMEOUT, front.fake.until(|state| state.image_awaited))
         .await
         .unwrap();
     front.fake.with(|state| state.world.elect(partition(0), 2));

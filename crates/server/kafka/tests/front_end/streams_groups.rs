@@ -18,7 +18,7 @@ use crate::client::Front;
 use crate::fake::Fake;
 use crate::world::World;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A join of the group `g`, whose topology reads the topic `t`.
 pub fn join() -> StreamsGroupHeartbeatRequest<'static> {
@@ -110,7 +110,7 @@ pub async fn cause_for(front: &Front, names: &[&str]) -> String {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, asking).await.unwrap()
+    tokio::time::timeout(TIMEOUT, asking).await.unwrap()
 }
 
 fn submissions(front: &Front) -> usize {

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::support::{EVENT_HUBS, LINK, OlderSource, REDPANDA, Side, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Side {
     async fn with_topics(nodes: i32, topics: &[(&str, i32)]) -> Side {
@@ -199,7 +199,7 @@ async fn group_offsets_follow_until_the_group_moves() {
     consumer.subscribe(["orders"]).unwrap();
     let first = eventually(async || {
         consumer
-            .poll(PATIENCE)
+            .poll(TIMEOUT)
             .await
             .unwrap()
             .into_iter()

@@ -152,7 +152,7 @@ impl NodeConfig {
             commit_timeout: milliseconds(self.offsets_commit_timeout_ms),
             history_entries: self.group_history_entries,
             history_retention: Duration::from_secs(self.group_history_retention_minutes * 60),
-            unowned_patience: milliseconds(self.group_unowned_warning_ms),
+            unowned_warning_delay: milliseconds(self.group_unowned_warning_ms),
             brokers_expected: self.controllers.len(),
         }
     }

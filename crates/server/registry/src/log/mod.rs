@@ -39,7 +39,7 @@ use writer::Claim;
 
 const TOPIC: &str = "_schemas";
 /// How long a request may wait for the topic. A partition usually gets a new leader much sooner.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// The pauses between attempts to write are random and grow up to this, so that two writers don't fence each other for
 /// ever.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
@@ -101,7 +101,7 @@ impl Log {
     #[inline(never)]
     pub fn read(&self) -> BoxFuture<'_, Result<Arc<State>, RegistryError>> {
         Box::pin(async move {
-            let read = timeout(PATIENCE, self.read_to_end()).await;
+            let read = timeout(TIMEOUT, self.read_to_end()).await;
             read.unwrap_or_else(|_| Err(unavailable("reading took too long")))
         })
     }
@@ -143,7 +143,7 @@ impl Log {
 
     /// Writes what `decide` returns. Returns its reply once that is in the topic.
     pub async fn write<T: Send + 'static>(&self, decide: Decide<T>) -> Result<T, RegistryError> {
-        let written = timeout(PATIENCE, self.write_until_done(&decide)).await;
+        let written = timeout(TIMEOUT, self.write_until_done(&decide)).await;
         let reply = written.unwrap_or_else(|_| Err(unavailable("writing took too long")))?;
         if self.ids.is_behind()
             && let Ok(client) = self.client()
@@ -174,7 +174,7 @@ impl Log {
                     *held = Some(claim);
                     return outcome;
                 }
-                Err(error) if !error.is_retriable() || begun.elapsed() > PATIENCE / 2 => return Err(error),
+                Err(error) if !error.is_retriable() || begun.elapsed() > TIMEOUT / 2 => return Err(error),
                 Err(error) => tracing::debug!(%error, "writing schemas failed; retrying"),
             }
             sleep(pause.mul_f64(rand::random())).await;

@@ -8,7 +8,7 @@ use klamm_client::{
     Client, ErrorCode, FencingProducer, Offset, ProduceError, ProducerRecord, SendError, TransactionalProducerConfig,
 };
 
-use super::{PATIENCE, TOPIC, failed, unavailable};
+use super::{TIMEOUT, TOPIC, failed, unavailable};
 use crate::error::RegistryError;
 use crate::record::Record;
 
@@ -46,8 +46,8 @@ impl Claim {
         // The records of a decision go into one batch, which is written as a whole. `append` sends it at once.
         producer.batch_size = producer.request_size_max;
         producer.linger = LINGER;
-        producer.delivery_timeout = PATIENCE;
-        producer.max_block = PATIENCE;
+        producer.delivery_timeout = TIMEOUT;
+        producer.max_block = TIMEOUT;
         let made = Instant::now();
         let producer = client.fencing_producer(config).await;
         let producer = producer.map_err(|error| failed(error.is_retriable() || error.is_fenced(), &error))?;

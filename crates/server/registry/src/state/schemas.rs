@@ -140,16 +140,20 @@ pub fn parse(state: &State, subject: &str, content: &Content) -> Result<Schema, 
 
 /// How much referenced text [`parse`] reads for this schema, whether or not it succeeds.
 pub fn referenced_bytes(state: &State, subject: &str, content: &Content) -> usize {
-    let mut collected = Collected::default();
+    let mut collected = ResolvedReferences::default();
     let _ = collected.add(state, subject, &content.references, 0);
     collected.text_bytes
 }
 
 /// Also returns the references and the length of all text: each parsed schema has its own copy of them.
-fn parse_and_collect(state: &State, subject: &str, content: &Content) -> Result<(Schema, Collected), RegistryError> {
-    let mut collected = Collected {
+fn parse_and_collect(
+    state: &State,
+    subject: &str,
+    content: &Content,
+) -> Result<(Schema, ResolvedReferences), RegistryError> {
+    let mut collected = ResolvedReferences {
         text_bytes: content.schema.len(),
-        ..Collected::default()
+        ..ResolvedReferences::default()
     };
     collected.add(state, subject, &content.references, 0)?;
     let parsed = Schema::parse_stored(content.schema_type, &content.schema, &collected.references);
@@ -161,13 +165,13 @@ fn parse_and_collect(state: &State, subject: &str, content: &Content) -> Result<
 
 /// The schemas that one refers to, each after those that it refers to itself.
 #[derive(Default)]
-struct Collected {
+struct ResolvedReferences {
     names: BTreeSet<String>,
     text_bytes: usize,
     references: Vec<klamm_serdes::Reference>,
 }
 
-impl Collected {
+impl ResolvedReferences {
     fn add(
         &mut self,
         state: &State,

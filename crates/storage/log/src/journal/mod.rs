@@ -116,8 +116,8 @@ pub struct Journal {
     salt: u32,
     /// By half: the partitions in it, and up to where their segments must be synced before it is overwritten.
     held: [HashMap<TopicPartition, Offset>; 2],
-    /// `take_owing` has returned what the other half holds.
-    is_owing_told: bool,
+    /// `take_awaiting_sync` has returned what the other half holds.
+    has_requested_syncs: bool,
     spare: Buffer,
     /// The number of the group commit from which a large buffer is no longer kept.
     large_buffer_until: u64,
@@ -187,7 +187,7 @@ impl Journal {
             number: first_of(header.life),
             salt: header.salt,
             held: Default::default(),
-            is_owing_told: false,
+            has_requested_syncs: false,
             spare: Buffer::default(),
             large_buffer_until: 0,
         }
@@ -206,7 +206,7 @@ impl Journal {
             }
             self.held[other].clear();
             (self.half, self.position) = (other, 0);
-            self.is_owing_told = false;
+            self.has_requested_syncs = false;
         }
         if padded > buffer::SMALL_BYTES_MAX {
             self.large_buffer_until = self.number + LARGE_BUFFER_GROUP_COMMITS;
@@ -239,7 +239,7 @@ impl Journal {
     }
 
     /// The partitions whose segments must be synced before the half that is not written to can be used again.
-    pub fn owing(&self) -> impl Iterator<Item = TopicPartition> {
+    pub fn awaiting_sync(&self) -> impl Iterator<Item = TopicPartition> {
         self.held[1 - self.half].keys().copied()
     }
 
@@ -248,12 +248,12 @@ impl Journal {
         self.held.iter().flat_map(HashMap::keys).copied()
     }
 
-    /// Like [`Journal::owing`], but only once for each half.
-    pub fn take_owing(&mut self) -> Vec<TopicPartition> {
-        if std::mem::replace(&mut self.is_owing_told, true) {
+    /// Like [`Journal::awaiting_sync`], but only once for each half.
+    pub fn take_awaiting_sync(&mut self) -> Vec<TopicPartition> {
+        if std::mem::replace(&mut self.has_requested_syncs, true) {
             Vec::new()
         } else {
-            self.owing().collect()
+            self.awaiting_sync().collect()
         }
     }
 

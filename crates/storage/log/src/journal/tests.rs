@@ -170,10 +170,10 @@ fn space_is_used_again_only_when_the_segments_are_synced() {
         group_commits += 1;
     }
     assert_eq!(group_commits, JOURNAL_BYTES / BLOCK as u64);
-    assert_eq!(journal.owing().collect::<Vec<_>>(), [partition(0)]);
+    assert_eq!(journal.awaiting_sync().collect::<Vec<_>>(), [partition(0)]);
     logs[0].flush().unwrap();
     journal.segments_synced(partition(0), &logs[0]);
-    assert_eq!(journal.owing().count(), 0);
+    assert_eq!(journal.awaiting_sync().count(), 0);
     append(&mut logs[0], 1, 500);
     assert!(journal_all(&mut journal, &mut logs));
 }

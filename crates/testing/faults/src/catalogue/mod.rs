@@ -183,7 +183,7 @@ mod tests {
             let same = |bad: &dyn Fn(&Step) -> bool, good: &dyn Fn(&Step) -> bool| {
                 assert_eq!(count(bad), count(good), "{}", fault.name);
             };
-            let breaks = |step: &Step| matches!(step, Step::Weather(..) | Step::Trouble(_) | Step::KillWithAddress);
+            let breaks = |step: &Step| matches!(step, Step::LinkFault(..) | Step::Trouble(_) | Step::KillWithAddress);
             same(&breaks, &|step| matches!(step, Step::Clear | Step::Mend));
             same(&|step| matches!(step, Step::Outage(_)), &|step| {
                 *step == Step::OutageOver

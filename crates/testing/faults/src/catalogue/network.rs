@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::fault::{Fault, Need, Shape, Step, Target, Ways, Weather};
+use crate::fault::{Fault, LinkFault, Need, Shape, Step, Target, Ways};
 use crate::network::Refusal;
 
 const fn seconds(seconds: u64) -> Step {
@@ -20,7 +20,7 @@ const fn of_network(number: u32, name: &'static str, target: Target, steps: &'st
 macro_rules! cut {
     ($ways:expr) => {
         &[
-            Step::Weather($ways, Weather::Cut),
+            Step::LinkFault($ways, LinkFault::Cut),
             Step::WritesBack,
             seconds(5),
             Step::Clear,
@@ -36,7 +36,7 @@ macro_rules! refused {
     ($refusal:expr) => {
         &[
             Step::TakesRecord(Duration::from_secs(30)),
-            Step::Weather(Ways::ToControllers, Weather::Refused($refusal)),
+            Step::LinkFault(Ways::ToControllers, LinkFault::Refused($refusal)),
             Step::WritesBack,
             Step::Fenced,
             seconds(3),
@@ -85,7 +85,7 @@ pub const FAULTS: &[Fault] = &[
         "cut-clients-from-broker",
         Target::Leader,
         &[
-            Step::Weather(Ways::ToClients, Weather::Cut),
+            Step::LinkFault(Ways::ToClients, LinkFault::Cut),
             seconds(5),
             Step::Clear,
             Step::WritesBack,
@@ -111,7 +111,7 @@ pub const FAULTS: &[Fault] = &[
             Step::Times(
                 4,
                 &[
-                    Step::Weather(Ways::ToOtherNodes, Weather::Cut),
+                    Step::LinkFault(Ways::ToOtherNodes, LinkFault::Cut),
                     seconds(3),
                     Step::Clear,
                     seconds(3),
@@ -127,7 +127,7 @@ pub const FAULTS: &[Fault] = &[
         "storm",
         Target::AllNodes,
         &[
-            Step::Weather(Ways::Everywhere, Weather::Storm),
+            Step::LinkFault(Ways::Everywhere, LinkFault::Storm),
             seconds(10),
             Step::Clear,
             Step::WritesBack,
@@ -139,7 +139,7 @@ pub const FAULTS: &[Fault] = &[
         "narrow-link",
         Target::Follower,
         &[
-            Step::Weather(Ways::TowardsVictims, Weather::Narrow),
+            Step::LinkFault(Ways::TowardsVictims, LinkFault::Narrow),
             Step::OutOfSync,
             Step::WritesBack,
             Step::Clear,
@@ -179,7 +179,7 @@ pub const FAULTS: &[Fault] = &[
             "large-records-on-slow-link",
             Target::Follower,
             &[
-                Step::Weather(Ways::TowardsVictims, Weather::Slow),
+                Step::LinkFault(Ways::TowardsVictims, LinkFault::Slow),
                 Step::LargeRecords(3),
                 Step::Clear,
                 Step::WritesBack,
@@ -193,7 +193,7 @@ pub const FAULTS: &[Fault] = &[
         "block-leader-port",
         Target::Leader,
         &[
-            Step::Weather(Ways::TowardsVictims, Weather::GrpcPortBlocked),
+            Step::LinkFault(Ways::TowardsVictims, LinkFault::GrpcPortBlocked),
             Step::LeadersMoved,
             Step::WritesBack,
             seconds(3),

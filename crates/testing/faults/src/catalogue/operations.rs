@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::fault::{Fault, Move, Need, RACK_AWARE, Shape, Step, Target, Ways, Weather};
+use crate::fault::{Fault, LinkFault, Move, Need, RACK_AWARE, Shape, Step, Target, Ways};
 
 const HOUR: i64 = 3600;
 /// Longer than the session and election timeouts.
@@ -163,7 +163,7 @@ pub const FAULTS: &[Fault] = &[
             Target::Follower,
             &[
                 Step::ReadFromVictim,
-                Step::Weather(Ways::ToOtherNodes, Weather::Cut),
+                Step::LinkFault(Ways::ToOtherNodes, LinkFault::Cut),
                 Step::OutOfSync,
                 Step::WritesBack,
                 Step::ReadToEnd,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::fault::{Fault, Need, Step, Target, TransactionVersion, Ways, Weather};
+use crate::fault::{Fault, LinkFault, Need, Step, Target, TransactionVersion, Ways};
 
 /// The load beside the transactions, in records per second.
 const LOAD: u32 = 600;
@@ -53,7 +53,7 @@ pub const FAULTS: &[Fault] = &[
             "transactions-cut-coordinator",
             Target::TransactionCoordinator,
             &[
-                Step::Weather(Ways::ToOtherNodes, Weather::Cut),
+                Step::LinkFault(Ways::ToOtherNodes, LinkFault::Cut),
                 Step::WritesBack,
                 seconds(5),
                 Step::Clear,

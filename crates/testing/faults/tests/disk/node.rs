@@ -12,7 +12,7 @@ use crate::is_possible;
 
 /// Acknowledgements of each partition between two power losses.
 const STEADY: u64 = 200;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The program to test: `FAULTS_PROGRAM` (a node would read `KLAMM_…` as a setting), or the one that cargo has built
 /// beside this test.
@@ -28,7 +28,7 @@ fn program() -> Option<PathBuf> {
 async fn more(workload: &Workload) {
     let since = workload.progress().counts();
     let more = workload.progress().wait_for_more(&since, STEADY);
-    if timeout(PATIENCE, more).await.is_err() {
+    if timeout(TIMEOUT, more).await.is_err() {
         let described = workload.client().admin().describe_topic("t").await;
         panic!("writes did not go on: {described:?}");
     }
@@ -78,7 +78,7 @@ async fn a_server_keeps_what_it_acknowledged_through_losses_of_power() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(PATIENCE, released).await.expect("a dead process has no files");
+        timeout(TIMEOUT, released).await.expect("a dead process has no files");
         let lost = disk.power_loss(survivors).unwrap();
         println!("{survivors:?}: {lost:?}");
         assert!(!lost.were_open);

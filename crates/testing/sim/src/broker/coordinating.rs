@@ -23,7 +23,7 @@ use crate::plan::{MS, Time};
 use crate::transactions::{self, AtTransactions, batch_of, kind_of};
 use crate::world::{AtReplica, CallAsked, GroupCaller, MemberAnswer, SimEvent, World};
 
-const COMMIT_PATIENCE: Duration = Duration::from_secs(3600);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3600);
 const LOAD_RETRY: Time = 3 * MS;
 const RELOAD_PAUSE: Time = 5 * MS;
 const READ_BYTES_MAX: usize = 4_000;
@@ -43,7 +43,7 @@ pub struct Coordinating {
     /// Appends in progress.
     appends: VecDeque<(RequestId, CommitId)>,
     tick_at: Option<Time>,
-    patience_at: Option<Time>,
+    expiry_at: Option<Time>,
 }
 
 #[derive(Debug)]
@@ -143,7 +143,7 @@ impl World {
             next_call: 0,
             appends: VecDeque::new(),
             tick_at: None,
-            patience_at: None,
+            expiry_at: None,
         }));
         self.tell_replica(here.replica_id(), self.now + MS, AtReplica::ShardLoads { run });
     }
@@ -271,16 +271,16 @@ impl World {
         }
     }
 
-    pub(super) fn shard_loses_patience(&mut self, here: &mut Here<'_>, run: u64) {
+    pub(super) fn expire_shard_calls(&mut self, here: &mut Here<'_>, run: u64) {
         let now = here.host.moment(self.now);
         let Some(own) = here.own.shard.as_mut().filter(|own| own.run == run) else {
             return;
         };
-        if own.patience_at.take_if(|due| *due <= self.now).is_none() {
+        if own.expiry_at.take_if(|due| *due <= self.now).is_none() {
             return;
         }
-        let impatient = own.core().map(|core| core.tell_the_impatient(now));
-        self.answer_calls(here, impatient.unwrap_or_default());
+        let expired = own.core().map(|core| core.expire_calls(now));
+        self.answer_calls(here, expired.unwrap_or_default());
         self.set_alarms(here);
     }
 
@@ -339,7 +339,7 @@ impl World {
             request,
             batch,
             acks: Acks::All,
-            timeout: COMMIT_PATIENCE,
+            timeout: COMMIT_TIMEOUT,
             origin: Origin::Coordinator { leader_epoch },
             disk_full: self.brokers[here.broker].is_full,
             refusal: None,
@@ -421,21 +421,21 @@ impl World {
         let Some(own) = here.own.shard.as_mut() else {
             return;
         };
-        let (run, tick_at, patience_at) = (own.run, own.tick_at, own.patience_at);
+        let (run, tick_at, expiry_at) = (own.run, own.tick_at, own.expiry_at);
         let Some(core) = own.core() else {
             return;
         };
-        let (tick, patience) = (core.shard().next_deadline(), core.patience_ends());
+        let (tick, expiry) = (core.shard().next_deadline(), core.next_expiry());
         let time = |moment| here.host.time_of(moment).max(soonest);
         let sooner = |due: Option<Time>, set: Option<Time>| due.filter(|due| set.is_none_or(|set| *due < set));
-        let (tick, patience) = (sooner(tick.map(time), tick_at), sooner(patience.map(time), patience_at));
+        let (tick, expiry) = (sooner(tick.map(time), tick_at), sooner(expiry.map(time), expiry_at));
         if let Some(at) = tick {
             own.tick_at = Some(at);
             self.tell_replica(replica_id, at, AtReplica::ShardTicks { run });
         }
-        if let Some(at) = patience {
-            own.patience_at = Some(at);
-            self.tell_replica(replica_id, at, AtReplica::ShardLosesPatience { run });
+        if let Some(at) = expiry {
+            own.expiry_at = Some(at);
+            self.tell_replica(replica_id, at, AtReplica::ShardCallsExpire { run });
         }
     }
 

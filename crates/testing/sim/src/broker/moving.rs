@@ -11,9 +11,9 @@ use klamm_types::chain;
 
 use super::hosted::{Here, Process, ReplicaId};
 use super::hosting::Retiring;
+use crate::faults::Ambush;
 use crate::metadata::commit_directory;
 use crate::plan::{MS, Time};
-use crate::weather::Ambush;
 use crate::world::{AtProcess, AtReplica, SimEvent, World};
 
 /// The core sees sizes that are this many times larger and waits that are this many times longer, so that a small

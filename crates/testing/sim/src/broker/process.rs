@@ -133,7 +133,7 @@ impl World {
             AtReplica::ShardLoads { run } => self.shard_loads(here, run),
             AtReplica::ShardServes { run } => self.shard_serves(here, run),
             AtReplica::ShardTicks { run } => self.shard_ticks(here, run),
-            AtReplica::ShardLosesPatience { run } => self.shard_loses_patience(here, run),
+            AtReplica::ShardCallsExpire { run } => self.expire_shard_calls(here, run),
             AtReplica::ShardAgain { epoch } => self.shard_again(here, epoch),
             AtReplica::Latest => self.checks().latest(here),
             AtReplica::Tick => self.tick(here),

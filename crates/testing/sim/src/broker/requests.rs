@@ -36,8 +36,8 @@ impl World {
             attempt: asked.attempt,
             outcome: AlterOutcome::Unknown,
         };
-        let patience = self.now + self.rng.between(20 * MS, 60 * MS);
-        self.tell_replica(here.replica_id(), patience, unknown);
+        let timeout = self.now + self.rng.between(20 * MS, 60 * MS);
+        self.tell_replica(here.replica_id(), timeout, unknown);
         // Some requests arrive long after the leader has given up waiting, and are decided anyway.
         let late = self.rng.per_mille(150);
         let at = if late {

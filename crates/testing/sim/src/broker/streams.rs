@@ -78,8 +78,8 @@ impl World {
         if !self.reaches(from, broker) || self.breaks_in_the_storm() {
             // Later messages on the connection don't arrive either, and eventually one side notices.
             if self.network.stall(connection, side) {
-                let patience = self.rng.between(20 * MS, 150 * MS);
-                self.after(patience, SimEvent::Break { connection });
+                let timeout = self.rng.between(20 * MS, 150 * MS);
+                self.after(timeout, SimEvent::Break { connection });
             }
             return;
         }

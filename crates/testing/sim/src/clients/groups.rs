@@ -169,7 +169,7 @@ impl World {
         known.is_cut |= lost;
         let ((broker, life), at) = (known.target, known.last_arrival);
         // The response to a join waits for the other members.
-        let patience = match &call {
+        let timeout = match &call {
             Call::Join(_) => 700 * MS,
             _ => 120 * MS,
         };
@@ -190,7 +190,7 @@ impl World {
         }
         let answer = None;
         self.after(
-            patience,
+            timeout,
             SimEvent::MemberHears {
                 member,
                 attempt,

@@ -344,8 +344,8 @@ impl World {
         if !producer.is_cut {
             self.at(at, SimEvent::Process { broker, life, what });
         }
-        let patience = self.rng.between(60 * MS, 120 * MS);
-        self.after(patience, SimEvent::ProduceTimeout { client, attempt });
+        let timeout = self.rng.between(60 * MS, 120 * MS);
+        self.after(timeout, SimEvent::ProduceTimeout { client, attempt });
     }
 
     fn produced(&mut self, client: usize, attempt: u64, log_epoch: LeaderEpoch, result: Result<Offset, ErrorCode>) {
@@ -443,9 +443,9 @@ impl World {
         if self.rng.per_mille(200) {
             self.tell_replica(replica_id, at, AtReplica::Latest);
         }
-        let patience = self.rng.between(30 * MS, 90 * MS);
+        let timeout = self.rng.between(30 * MS, 90 * MS);
         self.after(
-            patience,
+            timeout,
             SimEvent::Fetched {
                 reader,
                 attempt,

@@ -233,9 +233,9 @@ impl World {
         };
         self.controller.nodes[leader].is_stopped = true;
         self.at_controllers(self.now + lasts, AtController::Back { node: leader });
-        let patience = self.rng.between(20 * MS, 120 * MS);
+        let timeout = self.rng.between(20 * MS, 120 * MS);
         let term = self.controller.term;
-        self.at_controllers(self.now + patience, AtController::Elect { term });
+        self.at_controllers(self.now + timeout, AtController::Elect { term });
     }
 
     fn controller_back(&mut self, node: usize) {

@@ -20,7 +20,7 @@ use crate::tier::AtTier;
 use crate::world::{AtProcess, AtReplica, CONTROLLER, SimEvent, World};
 
 /// How long brokers and operators wait for a reply.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request that a controller is working on.
 #[derive(Debug)]
@@ -169,7 +169,7 @@ impl World {
             id: self.pend(0, 0, Asked::Operator),
             from: klamm_types::NodeId(0),
             request,
-            patience: PATIENCE,
+            wait_max: TIMEOUT,
         });
         self.at_controllers(at, AtController::Event { node, event });
     }
@@ -185,7 +185,7 @@ impl World {
             id,
             from: self.brokers[broker].node,
             request,
-            patience: PATIENCE,
+            wait_max: TIMEOUT,
         };
         self.controller(AtController::Event {
             node,

@@ -142,7 +142,7 @@ fn create_partitions(args: &mut Arguments<'_>) -> Request {
     })
 }
 
-/// `weather::settings` makes the valid changes to a topic's guarantees, because they decide which faults are fair.
+/// `faults::settings` makes the valid changes to a topic's guarantees, because they decide which faults are fair.
 fn alter_config(args: &mut Arguments<'_>) -> Request {
     if args.flag() {
         let name = args.text(&[RECOVERY_HOLD, "auto.leader.rebalance.enable"], &["no.such.setting"]);
@@ -193,7 +193,7 @@ fn reassign(args: &mut Arguments<'_>) -> Request {
     })
 }
 
-/// Any action with any goal. Only one broker may leave in a run, and `weather::plans` chooses that broker.
+/// Any action with any goal. Only one broker may leave in a run, and `faults::plans` chooses that broker.
 fn manage_plan(args: &mut Arguments<'_>) -> Request {
     let leaver = args.world.leaver.map(|leaver| args.world.brokers[leaver].node.0);
     let factor = args.world.draw_factor(args.rng) as i32;

@@ -2,12 +2,12 @@
 
 use super::fault::{Fault, What, Whom};
 use super::{MS, Plan, Time};
+use crate::faults::Change;
 use crate::rng::Rng;
-use crate::weather::Change;
 
 /// An endless sequence of the faults of a seed, in order.
 #[derive(Clone, Debug)]
-pub struct Weather {
+pub struct FaultSequence {
     rng: Rng,
     now: Time,
     interval: Time,
@@ -18,8 +18,8 @@ pub struct Weather {
     kinds: Vec<(What, u64)>,
 }
 
-impl Weather {
-    pub fn new(plan: &Plan) -> Weather {
+impl FaultSequence {
+    pub fn new(plan: &Plan) -> FaultSequence {
         let applies = |&(what, _): &(What, u64)| match what {
             What::RecreateTopic => plan.setup.scratch_topic,
             What::Move
@@ -38,7 +38,7 @@ impl Weather {
             _ => true,
         };
         let more = plan.setup.corruption.then_some((What::FlipBit, 40));
-        Weather {
+        FaultSequence {
             rng: Rng::new(plan.seed ^ 0x5eed_fa17),
             now: 0,
             interval: plan.setup.fault_interval,
@@ -116,7 +116,7 @@ impl Weather {
     }
 }
 
-impl Iterator for Weather {
+impl Iterator for FaultSequence {
     type Item = Fault;
 
     fn next(&mut self) -> Option<Fault> {

@@ -5,7 +5,7 @@ mod draw;
 mod fault;
 mod setup;
 
-pub use draw::Weather;
+pub use draw::FaultSequence;
 pub use fault::{Fault, What, Whom};
 pub use setup::{DELETE_RETENTION_MS, REPLICAS, Setup};
 
@@ -155,7 +155,7 @@ mod tests {
     fn a_plan_is_read_back_as_it_was_printed() {
         for seed in 0..50 {
             let mut plan = Plan::draw(seed, &Options::default());
-            plan.faults = Some(Weather::new(&plan).take(20).collect());
+            plan.faults = Some(FaultSequence::new(&plan).take(20).collect());
             assert_eq!(plan.to_string().parse(), Ok(plan));
         }
     }

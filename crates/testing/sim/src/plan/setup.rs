@@ -6,8 +6,8 @@ use klamm_invariants::RetentionPolicy;
 use klamm_replication::Durability;
 
 use super::{MS, Options, Switch, Time};
+use crate::faults::Change;
 use crate::rng::Rng;
-use crate::weather::Change;
 
 /// How long compaction usually keeps tombstones and markers.
 pub const DELETE_RETENTION_MS: i64 = 200;

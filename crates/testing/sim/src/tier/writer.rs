@@ -216,8 +216,8 @@ impl World {
             .check_total_retention(here, commit.pointer.log_start, own.seen);
         self.attempts += 1;
         let attempt = *own.commit.insert(self.attempts);
-        let patience = self.tiers.rng.between(20 * MS, 60 * MS);
-        self.tell_tier(here, patience, AtTier::Committed(attempt, CommitOutcome::Unknown));
+        let timeout = self.tiers.rng.between(20 * MS, 60 * MS);
+        self.tell_tier(here, timeout, AtTier::Committed(attempt, CommitOutcome::Unknown));
         let request = Request::CommitTierPointers(CommitTierPointersRequest {
             broker: self.brokers[here.broker].node.0,
             broker_epoch: here.host.broker_epoch.0,

@@ -14,7 +14,7 @@ use klamm_replication::Event as AtLeader;
 use klamm_replication::event::TransactionVerified;
 use klamm_types::{ErrorCode, Moment, ProducerId, Timestamp};
 
-use super::{Answer, AtTransactions, Caller, Marked, PATIENCE, batch_of, hears};
+use super::{Answer, AtTransactions, Caller, Marked, TIMEOUT, batch_of, hears};
 use crate::metadata::OFFSETS_TOPIC;
 use crate::plan::{MS, Time};
 use crate::world::{AtProcess, AtReplica, CallAsked, GroupCaller, SimEvent, World};
@@ -61,7 +61,7 @@ impl TransactionCoordinator {
 
 fn settings() -> Arc<Settings> {
     Arc::new(Settings {
-        patience: Duration::from_millis(60),
+        wait_max: Duration::from_millis(60),
         marker_pause: Duration::from_millis(5),
         ..Settings::default()
     })
@@ -232,7 +232,7 @@ impl World {
             attempt,
             answer: MarkerAnswer::Failed(ErrorCode::RequestTimedOut),
         };
-        self.after(PATIENCE, SimEvent::Transactions(late));
+        self.after(TIMEOUT, SimEvent::Transactions(late));
         let wall = Timestamp(1_700_000_000_000 + (self.now / 1000) as i64);
         let batch = match batch_of(BatchKind::Marker(marker), &[], wall) {
             Ok(batch) => batch,

@@ -9,7 +9,7 @@ use klamm_replication::event::{self, no_coordinator};
 use klamm_replication::{Acks, Event, Origin, Produce, RequestId};
 use klamm_types::{ErrorCode, Offset};
 
-use super::{Answer, AtTransactions, Caller, Marked, PATIENCE, Written, hears};
+use super::{Answer, AtTransactions, Caller, Marked, TIMEOUT, Written, hears};
 use crate::broker::{Asked, Here};
 use crate::metadata::TOPIC;
 use crate::plan::MS;
@@ -76,7 +76,7 @@ impl World {
             _ => String::new(),
         };
         let unanswered = AtReplica::Event(Box::new(no_coordinator(asked.attempt)));
-        self.tell_replica(here.replica_id(), self.now + PATIENCE, unanswered);
+        self.tell_replica(here.replica_id(), self.now + TIMEOUT, unanswered);
         if self.is_lost_now() {
             return;
         }

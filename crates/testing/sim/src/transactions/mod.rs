@@ -27,7 +27,7 @@ use coordinator::TransactionCoordinator;
 use producer::TransactionalProducer;
 
 /// How long the sender of a request waits for the answer.
-const PATIENCE: Time = 80 * MS;
+const TIMEOUT: Time = 80 * MS;
 
 /// Something that happens at the coordinator or at a producer.
 #[derive(Debug)]

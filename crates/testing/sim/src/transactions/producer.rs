@@ -12,7 +12,7 @@ use klamm_invariants::{Ending, core_orderings};
 use klamm_record::{Batch, BatchBuilder, BatchOptions, BuildError, ProducerStamp};
 use klamm_types::{ErrorCode, Offset, Sequence, Timestamp};
 
-use super::{Answer, AtTransactions, Caller, PATIENCE, Written, hears, offsets};
+use super::{Answer, AtTransactions, Caller, TIMEOUT, Written, hears, offsets};
 use crate::clients::draw_key;
 use crate::metadata::{OFFSETS_TOPIC, TOPIC};
 use crate::plan::MS;
@@ -246,7 +246,7 @@ impl World {
         let Some(step) = own.steps.front().cloned().filter(|_| own.life != Life::Over) else {
             return;
         };
-        self.after(PATIENCE + 20 * MS, hears(producer, attempt, Answer::Nothing));
+        self.after(TIMEOUT + 20 * MS, hears(producer, attempt, Answer::Nothing));
         let at = self.now + self.rng.delay(200, 12 * MS);
         let own = &mut self.transactions.producers[producer];
         let offsets = self.transactions.observer.offsets_of(&own.id);

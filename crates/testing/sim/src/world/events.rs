@@ -15,13 +15,13 @@ use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, LogStartOffset, Moment, O
 
 use super::network::{ConnectionId, Message, Side};
 use crate::broker::{Fetch, MoveJob, ReplicaId, Retiring, RunningFetch};
+use crate::faults::{Ambush, MoveStep};
 use crate::metadata::{AtController, Registration, Sent};
 use crate::mirror::{AtCopier, MirrorRequest};
 use crate::plan::Time;
 use crate::shares::{AtConsumer, AtLeader, ShareCaller};
 use crate::tier::{AtTier, StoreCall};
 use crate::transactions::{AtTransactions, Marked, Written};
-use crate::weather::{Ambush, MoveStep};
 
 /// Something that happens at a certain time.
 #[derive(Debug)]
@@ -265,7 +265,7 @@ impl AtProcess {
                 AtReplica::Called(_)
                 | AtReplica::ShardServes { .. }
                 | AtReplica::ShardTicks { .. }
-                | AtReplica::ShardLosesPatience { .. },
+                | AtReplica::ShardCallsExpire { .. },
             ) => Whose::Shard,
             AtProcess::Replica(..)
             | AtProcess::Message { .. }
@@ -333,7 +333,7 @@ pub enum AtReplica {
     ShardTicks {
         run: u64,
     },
-    ShardLosesPatience {
+    ShardCallsExpire {
         run: u64,
     },
     ShardAgain {

@@ -1,6 +1,6 @@
 //! Runs one seed: brokers, controllers, network and clients share one queue of events in one thread.
 //!
-//! What each event does is in `broker`, `metadata`, `clients` and `weather`; the end of a run is in `healing`.
+//! What each event does is in `broker`, `metadata`, `clients` and `faults`; the end of a run is in `healing`.
 
 mod events;
 mod healing;
@@ -28,7 +28,7 @@ use crate::checks::{GroupLedger, Ledger, Writer};
 use crate::clients::{Member, Producer, Reader, draw_members};
 use crate::metadata::{Metadata, Registration, Session};
 use crate::mirror::Mirror;
-use crate::plan::{Fault, MS, Options, Plan, Setup, Time, Weather};
+use crate::plan::{Fault, FaultSequence, MS, Options, Plan, Setup, Time};
 use crate::rng::Rng;
 use crate::shares::Shares;
 use crate::tier::Tiers;
@@ -50,7 +50,7 @@ pub fn wall_at(now: Time) -> Timestamp {
 /// The source of the faults.
 #[derive(Debug)]
 enum Faults {
-    Drawn(Weather),
+    Drawn(FaultSequence),
     Given(VecDeque<Fault>),
 }
 
@@ -58,7 +58,7 @@ impl Faults {
     fn of(plan: &Plan) -> Faults {
         match &plan.faults {
             Some(faults) => Faults::Given(faults.iter().copied().collect()),
-            None => Faults::Drawn(Weather::new(plan)),
+            None => Faults::Drawn(FaultSequence::new(plan)),
         }
     }
 }
@@ -260,7 +260,7 @@ impl World {
 
     fn await_next_fault(&mut self) {
         self.next_fault = match &mut self.faults {
-            Faults::Drawn(weather) => weather.next(),
+            Faults::Drawn(faults) => faults.next(),
             Faults::Given(faults) => faults.pop_front(),
         };
         if let Some(fault) = self.next_fault {

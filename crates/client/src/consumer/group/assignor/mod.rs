@@ -67,7 +67,7 @@ pub(crate) fn is_cooperative(assignors: &[Assignor]) -> bool {
 
 /// A member as the group leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct MemberFacts {
+pub(crate) struct MemberSubscription {
     pub member_id: String,
     pub instance_id: Option<String>,
     pub topics: BTreeSet<Arc<str>>,
@@ -84,7 +84,7 @@ pub(crate) type PartitionCounts = BTreeMap<Arc<str>, i32>;
 pub(crate) type Assignment = BTreeMap<String, BTreeSet<TopicPartition>>;
 
 /// Assigns all partitions of the subscribed topics that exist.
-pub(crate) fn assign(assignor: Assignor, members: &[MemberFacts], counts: &PartitionCounts) -> Assignment {
+pub(crate) fn assign(assignor: Assignor, members: &[MemberSubscription], counts: &PartitionCounts) -> Assignment {
     match assignor {
         Assignor::Range => range(members, counts),
         Assignor::RoundRobin => round_robin(members, counts),
@@ -93,10 +93,10 @@ pub(crate) fn assign(assignor: Assignor, members: &[MemberFacts], counts: &Parti
 }
 
 /// Sorts static members first, by instance id, which survives restarts; then the others, by member id.
-fn in_order(members: &[MemberFacts]) -> Vec<&MemberFacts> {
-    let mut sorted: Vec<&MemberFacts> = members.iter().collect();
+fn in_order(members: &[MemberSubscription]) -> Vec<&MemberSubscription> {
+    let mut sorted: Vec<&MemberSubscription> = members.iter().collect();
     sorted.sort_by(|one, other| {
-        let key = |member: &MemberFacts| (member.instance_id.is_none(), member.instance_id.clone());
+        let key = |member: &MemberSubscription| (member.instance_id.is_none(), member.instance_id.clone());
         key(one)
             .cmp(&key(other))
             .then_with(|| one.member_id.cmp(&other.member_id))
@@ -104,7 +104,7 @@ fn in_order(members: &[MemberFacts]) -> Vec<&MemberFacts> {
     sorted
 }
 
-fn nothing_yet(members: &[MemberFacts]) -> Assignment {
+fn nothing_yet(members: &[MemberSubscription]) -> Assignment {
     members
         .iter()
         .map(|member| (member.member_id.clone(), BTreeSet::new()))
@@ -112,7 +112,7 @@ fn nothing_yet(members: &[MemberFacts]) -> Assignment {
 }
 
 /// The existing topics that at least one member subscribes to.
-fn subscribed<'a>(members: &[MemberFacts], counts: &'a PartitionCounts) -> Vec<(&'a Arc<str>, i32)> {
+fn subscribed<'a>(members: &[MemberSubscription], counts: &'a PartitionCounts) -> Vec<(&'a Arc<str>, i32)> {
     let wanted: BTreeSet<&Arc<str>> = members.iter().flat_map(|member| &member.topics).collect();
     counts
         .iter()
@@ -129,11 +129,11 @@ fn partition(topic: &Arc<str>, number: i32) -> TopicPartition {
 }
 
 /// For each topic, gives each member a range of adjacent partitions.
-fn range(members: &[MemberFacts], counts: &PartitionCounts) -> Assignment {
+fn range(members: &[MemberSubscription], counts: &PartitionCounts) -> Assignment {
     let mut assignment = nothing_yet(members);
     let sorted = in_order(members);
     for (topic, count) in subscribed(members, counts) {
-        let takers: Vec<&&MemberFacts> = sorted.iter().filter(|member| member.topics.contains(topic)).collect();
+        let takers: Vec<&&MemberSubscription> = sorted.iter().filter(|member| member.topics.contains(topic)).collect();
         let takers_count = i32::try_from(takers.len()).unwrap_or(i32::MAX).max(1);
         let (share, more) = (count / takers_count, count % takers_count);
         let mut next = 0;
@@ -150,7 +150,7 @@ fn range(members: &[MemberFacts], counts: &PartitionCounts) -> Assignment {
 }
 
 /// Gives all partitions in order to one member after another, skipping members that do not subscribe to the topic.
-fn round_robin(members: &[MemberFacts], counts: &PartitionCounts) -> Assignment {
+fn round_robin(members: &[MemberSubscription], counts: &PartitionCounts) -> Assignment {
     let mut assignment = nothing_yet(members);
     let sorted = in_order(members);
     let mut turn = 0;

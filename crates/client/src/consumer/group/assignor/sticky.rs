@@ -11,10 +11,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::{Assignment, MemberFacts, PartitionCounts, in_order, nothing_yet, partition, subscribed};
+use super::{Assignment, MemberSubscription, PartitionCounts, in_order, nothing_yet, partition, subscribed};
 use crate::consumer::record::TopicPartition;
 
-pub(super) fn assign(members: &[MemberFacts], counts: &PartitionCounts) -> Assignment {
+pub(super) fn assign(members: &[MemberSubscription], counts: &PartitionCounts) -> Assignment {
     let mut plan = Plan::new(members, counts);
     plan.give_out_the_free();
     plan.even_out();
@@ -30,7 +30,7 @@ struct Claims {
 }
 
 struct Plan<'a> {
-    members: Vec<&'a MemberFacts>,
+    members: Vec<&'a MemberSubscription>,
     topics: Vec<(&'a Arc<str>, i32)>,
     /// The subscribers of each topic.
     takers: BTreeMap<&'a Arc<str>, Vec<usize>>,
@@ -50,7 +50,7 @@ struct Hop {
 }
 
 impl<'a> Plan<'a> {
-    fn new(facts: &'a [MemberFacts], counts: &'a PartitionCounts) -> Plan<'a> {
+    fn new(facts: &'a [MemberSubscription], counts: &'a PartitionCounts) -> Plan<'a> {
         let members = in_order(facts);
         let topics = subscribed(facts, counts);
         let takers_of = |topic: &Arc<str>| {
@@ -190,7 +190,7 @@ impl<'a> Plan<'a> {
 
     /// Leaves out partitions that another member still claims to own; they are assigned in the next rebalance.
     fn into_assignment(self) -> Assignment {
-        let facts: Vec<MemberFacts> = self.members.iter().map(|&member| member.clone()).collect();
+        let facts: Vec<MemberSubscription> = self.members.iter().map(|&member| member.clone()).collect();
         let mut assignment = nothing_yet(&facts);
         for (index, topics) in self.held.iter().enumerate() {
             let keys = topics
@@ -208,7 +208,7 @@ impl<'a> Plan<'a> {
 
 /// Collects the claims to each partition. A claim of a later generation wins. If two members claim a partition with the
 /// same generation, both have to release it.
-fn claims(members: &[&MemberFacts]) -> BTreeMap<TopicPartition, Claims> {
+fn claims(members: &[&MemberSubscription]) -> BTreeMap<TopicPartition, Claims> {
     let mut all: BTreeMap<TopicPartition, Claims> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
         for key in &member.owned {

@@ -8,8 +8,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn member(id: &str, topics: &[&str]) -> MemberFacts {
-    MemberFacts {
+fn member(id: &str, topics: &[&str]) -> MemberSubscription {
+    MemberSubscription {
         member_id: id.to_owned(),
         instance_id: None,
         topics: topics.iter().map(|&topic| Arc::from(topic)).collect(),
@@ -18,8 +18,8 @@ fn member(id: &str, topics: &[&str]) -> MemberFacts {
     }
 }
 
-fn holding(id: &str, topics: &[&str], generation: i32, owned: &[(&str, i32)]) -> MemberFacts {
-    MemberFacts {
+fn holding(id: &str, topics: &[&str], generation: i32, owned: &[(&str, i32)]) -> MemberSubscription {
+    MemberSubscription {
         owned: owned
             .iter()
             .map(|&(topic, number)| TopicPartition::new(topic, number))
@@ -51,7 +51,7 @@ fn range_gives_neighbours_of_each_topic() {
 
 #[test]
 fn static_members_come_first_by_instance() {
-    let fixed = |id: &str, instance: &str| MemberFacts {
+    let fixed = |id: &str, instance: &str| MemberSubscription {
         instance_id: Some(instance.to_owned()),
         ..member(id, &["t"])
     };
@@ -111,7 +111,7 @@ fn sticky_shifts_load_over_a_third_member() {
 }
 
 /// Repeats cooperative rebalances until no member has to release a partition. Returns the number of rounds.
-fn settle(mut members: Vec<MemberFacts>, counts: &PartitionCounts) -> (Assignment, usize) {
+fn settle(mut members: Vec<MemberSubscription>, counts: &PartitionCounts) -> (Assignment, usize) {
     for round in 1..10 {
         let given = assign(Assignor::CooperativeSticky, &members, counts);
         let mut released = false;
@@ -133,7 +133,7 @@ fn settle(mut members: Vec<MemberFacts>, counts: &PartitionCounts) -> (Assignmen
 const TOPICS: [&str; 4] = ["t", "u", "v", "w"];
 
 /// A group: for each member, its subscription and the partitions that it claims to own.
-fn groups() -> impl Strategy<Value = (Vec<MemberFacts>, PartitionCounts)> {
+fn groups() -> impl Strategy<Value = (Vec<MemberSubscription>, PartitionCounts)> {
     let member = (
         prop::collection::btree_set(0..4usize, 0..=4),
         prop::collection::btree_set((0..4usize, 0..7i32), 0..6),
@@ -160,7 +160,11 @@ fn groups() -> impl Strategy<Value = (Vec<MemberFacts>, PartitionCounts)> {
 
 /// The owner of each partition. Panics if a partition has two owners or an owner that is not subscribed, or does not
 /// exist.
-fn owners(members: &[MemberFacts], counts: &PartitionCounts, given: &Assignment) -> BTreeMap<TopicPartition, String> {
+fn owners(
+    members: &[MemberSubscription],
+    counts: &PartitionCounts,
+    given: &Assignment,
+) -> BTreeMap<TopicPartition, String> {
     let mut owners = BTreeMap::new();
     for member in members {
         for key in &given[&member.member_id] {
@@ -172,13 +176,13 @@ fn owners(members: &[MemberFacts], counts: &PartitionCounts, given: &Assignment)
     owners
 }
 
-fn wanted(members: &[MemberFacts], counts: &PartitionCounts) -> usize {
+fn wanted(members: &[MemberSubscription], counts: &PartitionCounts) -> usize {
     let topics = subscribed(members, counts);
     topics.iter().map(|&(_, count)| usize::try_from(count).unwrap()).sum()
 }
 
 /// The smallest possible sum of squared loads, found by trying all assignments. Exponential, so only for small groups.
-fn least_uneven(members: &[MemberFacts], keys: &[TopicPartition], loads: &mut Vec<usize>) -> usize {
+fn least_uneven(members: &[MemberSubscription], keys: &[TopicPartition], loads: &mut Vec<usize>) -> usize {
     let Some((key, rest)) = keys.split_first() else {
         return loads.iter().map(|load| load * load).sum();
     };
@@ -224,7 +228,7 @@ proptest! {
     #[test]
     fn sticky_moves_no_more_than_it_must(members in 1..6usize, partitions in 0..20i32, seed in any::<u64>()) {
         let counts = counts(&[("t", partitions)]);
-        let mut group: Vec<MemberFacts> = (0..members).map(|index| holding(&format!("m{index}"), &["t"], 1, &[])).collect();
+        let mut group: Vec<MemberSubscription> = (0..members).map(|index| holding(&format!("m{index}"), &["t"], 1, &[])).collect();
         let mut held = vec![0usize; members];
         for number in 0..partitions {
             // Any member may own the partition, or none.

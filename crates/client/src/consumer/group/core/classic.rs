@@ -10,7 +10,7 @@ use klamm_wire::EncodeError;
 
 use super::{Call, Core, Identity, JoinCall, SyncCall, TopicQuery, TurnKind};
 use crate::consumer::error::{CommitError, GroupError};
-use crate::consumer::group::assignor::{Assignor, MemberFacts, PartitionCounts, assign, is_cooperative};
+use crate::consumer::group::assignor::{Assignor, MemberSubscription, PartitionCounts, assign, is_cooperative};
 use crate::consumer::group::protocol::{Subscribed, write_assignment, write_subscription};
 use crate::consumer::record::TopicPartition;
 
@@ -36,7 +36,7 @@ pub(super) enum State {
 #[derive(Debug)]
 pub(super) struct Assigning {
     pub asked: Option<u64>,
-    pub members: Vec<MemberFacts>,
+    pub members: Vec<MemberSubscription>,
     /// The coordinator keeps the existing assignment; the leader only watches the topics for changes (KIP-814).
     pub skip: bool,
 }
@@ -403,7 +403,7 @@ pub(super) enum Awaited {
 }
 
 /// The partition count of each topic; 0 if it does not exist.
-pub(super) fn counts(topics: &[super::TopicFacts]) -> PartitionCounts {
+pub(super) fn counts(topics: &[super::TopicSummary]) -> PartitionCounts {
     topics
         .iter()
         .map(|topic| (Arc::clone(&topic.name), topic.partitions.unwrap_or(0)))

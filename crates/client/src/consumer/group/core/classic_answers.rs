@@ -9,7 +9,7 @@ use klamm_types::{ErrorCode, Moment};
 use super::classic::{Assigning, Awaited, Classic, State, counts};
 use super::coordinator::is_elsewhere;
 use super::types::refused;
-use super::{Core, JoinResponse, Response, TopicFacts};
+use super::{Core, JoinResponse, Response, TopicSummary};
 use crate::consumer::error::GroupError;
 use crate::consumer::group::assignor::Assignor;
 use crate::consumer::group::protocol::{PROTOCOL_TYPE, read_assignment, read_subscription};
@@ -109,7 +109,7 @@ impl Core {
         });
     }
 
-    fn counted(&mut self, topics: &[TopicFacts]) {
+    fn counted(&mut self, topics: &[TopicSummary]) {
         self.share_out(counts(topics));
     }
 

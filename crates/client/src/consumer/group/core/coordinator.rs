@@ -8,7 +8,7 @@ use klamm_types::{ErrorCode, Moment, NodeId};
 
 use super::goodbye::Goodbye;
 use super::types::refused;
-use super::{Call, Core, Effect, Response, Subscription, TopicFacts};
+use super::{Call, Core, Effect, Response, Subscription, TopicSummary};
 use crate::consumer::error::{CommitError, GroupError};
 use crate::error::RequestError;
 use crate::net::backoff::Backoff;
@@ -178,7 +178,7 @@ impl Core {
         let Some(Subscription::Pattern { regex, .. }) = &self.subscription else {
             return;
         };
-        let matches = |topic: &&TopicFacts| !topic.internal && regex.matches(&topic.name);
+        let matches = |topic: &&TopicSummary| !topic.internal && regex.matches(&topic.name);
         let matched = topics.iter().filter(matches).map(|topic| Arc::clone(&topic.name));
         let matched: BTreeSet<Arc<str>> = matched.collect();
         self.out.push(Effect::Want(matched.iter().cloned().collect()));

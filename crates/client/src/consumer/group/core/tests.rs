@@ -87,7 +87,7 @@ fn topic_id(name: &str) -> TopicId {
 }
 
 fn facts(topics: &[(&str, i32)]) -> Response {
-    let fact = |&(name, count): &(&str, i32)| TopicFacts {
+    let fact = |&(name, count): &(&str, i32)| TopicSummary {
         name: Arc::from(name),
         id: topic_id(name),
         internal: name.starts_with("__"),

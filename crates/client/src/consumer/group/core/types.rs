@@ -175,7 +175,7 @@ pub(in crate::consumer) enum Response {
         node: NodeId,
         message: String,
     },
-    Topics(Vec<TopicFacts>),
+    Topics(Vec<TopicSummary>),
     Joined(JoinResponse),
     Synced {
         code: ErrorCode,
@@ -192,7 +192,7 @@ pub(in crate::consumer) enum Response {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::consumer) struct TopicFacts {
+pub(in crate::consumer) struct TopicSummary {
     pub name: Arc<str>,
     pub id: TopicId,
     pub internal: bool,

@@ -31,7 +31,7 @@ pub(super) struct Log {
 }
 
 /// A broker's pending answer for one partition of a request.
-pub(super) enum Owed {
+pub(super) enum PendingAnswer {
     Answer(PartitionAnswer),
     /// Answer when the entry at this index is committed in this epoch.
     Commit {
@@ -47,7 +47,7 @@ pub(super) struct Wire {
     /// The broker is stopped: it neither receives nor answers requests.
     pub stopped: bool,
     pub to_broker: VecDeque<Request>,
-    pub owed: VecDeque<(RequestId, Vec<Owed>)>,
+    pub owed: VecDeque<(RequestId, Vec<PendingAnswer>)>,
     /// Requests from closed connections that the broker has received, but not processed yet.
     pub leftovers: VecDeque<Request>,
     pub unanswered: Vec<RequestId>,
@@ -83,7 +83,7 @@ impl Simulation {
         }
     }
 
-    fn owed_for(&mut self, request: &Request) -> Vec<Owed> {
+    fn owed_for(&mut self, request: &Request) -> Vec<PendingAnswer> {
         request
             .parts
             .iter()
@@ -91,9 +91,9 @@ impl Simulation {
             .collect()
     }
 
-    fn produce(&mut self, node: NodeId, part: &Part) -> Owed {
+    fn produce(&mut self, node: NodeId, part: &Part) -> PendingAnswer {
         let index = part.partition.0 as usize;
-        let refuse = |code| Owed::Answer(answer(index, code, Offset::NONE));
+        let refuse = |code| PendingAnswer::Answer(answer(index, code, Offset::NONE));
         if self.logs[index].leader != node {
             return refuse(ErrorCode::NotLeaderOrFollower);
         }
@@ -123,7 +123,7 @@ impl Simulation {
                     .iter()
                     .position(|entry| entry.base_offset == same.base_offset)
                     .unwrap();
-                return Owed::Commit {
+                return PendingAnswer::Commit {
                     partition: index,
                     index: place,
                     epoch,
@@ -153,7 +153,7 @@ impl Simulation {
             base_offset,
             values: values.collect(),
         });
-        Owed::Commit {
+        PendingAnswer::Commit {
             partition: index,
             index: log.entries.len() - 1,
             epoch,
@@ -171,8 +171,8 @@ impl Simulation {
         let mut answers = Vec::new();
         for part in owed {
             match part {
-                Owed::Answer(answer) => answers.push(answer.clone()),
-                Owed::Commit {
+                PendingAnswer::Answer(answer) => answers.push(answer.clone()),
+                PendingAnswer::Commit {
                     partition,
                     index,
                     epoch,

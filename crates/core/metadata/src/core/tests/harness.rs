@@ -134,11 +134,11 @@ impl Shell {
         self.step(Event::BecameLeader { term, elected });
     }
 
-    /// Makes any request. `patience=` is in milliseconds; the default is 30 seconds.
+    /// Makes any request. `wait_max=` is in milliseconds; the default is 30 seconds.
     fn request(&mut self, line: &str) {
         let mut arguments = Arguments::parse(line);
-        let patience = arguments.number("patience").unwrap_or(30_000);
-        arguments.named.remove("patience");
+        let wait_max = arguments.number("wait_max").unwrap_or(30_000);
+        arguments.named.remove("wait_max");
         self.world.image = self.controller.image().clone();
         let request = self.world.read_request(&arguments);
         self.requests += 1;
@@ -148,7 +148,7 @@ impl Shell {
             id,
             from,
             request,
-            patience: Duration::from_millis(patience),
+            wait_max: Duration::from_millis(wait_max),
         });
     }
 

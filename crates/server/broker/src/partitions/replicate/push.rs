@@ -98,7 +98,7 @@ fn read(ctx: &Context, hosted: &Hosted, log: &Log, push: Push, stream: &Arc<Queu
             let (partition, inbox) = (hosted.id, ctx.inbox());
             // A read returns a whole batch, however little credit the push has.
             let expected = stream.expect(ctx.shared.config.limits.push_bytes_max as usize);
-            ctx.directory.threads.background.submit_owed(move || {
+            ctx.directory.threads.background.submit_required(move || {
                 let read = Some((cold.run(), expected));
                 // The worker may have ended.
                 let _ = inbox.push(Command::Push(Box::new(PendingPush { partition, push, read })));

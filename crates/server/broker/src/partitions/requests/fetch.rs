@@ -17,7 +17,7 @@ use crate::api::{FetchPartition, FetchRequest, FetchedData, FetchedPartition, Ti
 use crate::partitions::Partitions;
 use crate::partitions::state::command::Command;
 use crate::partitions::state::fetches::{Fetch, FetchCaller, FetchPart, FetchTerms};
-use crate::partitions::state::health::Patience;
+use crate::partitions::state::health::HangTolerance;
 use crate::partitions::state::workers::Workers;
 
 /// A response without any records waits at least this long for downloads, like Kafka's `remote.fetch.max.wait.ms`.
@@ -40,12 +40,12 @@ impl Partitions {
         let (began, is_one_look) = (self.shared.clock.moment(), request.max_wait.is_zero());
         let mut answer = self.fetch_within_memory(&mut request).await;
         if lacks_downloads(&answer) {
-            let patience = if is_one_look {
+            let wait_max = if is_one_look {
                 ONE_LOOK_WAIT_MAX
             } else {
                 DOWNLOAD_WAIT_MIN
             };
-            (request.min_bytes, request.max_wait) = (1, (began + patience).since(self.shared.clock.moment()));
+            (request.min_bytes, request.max_wait) = (1, (began + wait_max).since(self.shared.clock.moment()));
             if !request.max_wait.is_zero() {
                 answer = self.fetch_within_memory(&mut request).await;
             }
@@ -78,12 +78,12 @@ impl Partitions {
             return answer;
         };
         let max_wait = std::mem::take(&mut request.max_wait);
-        let patience = if max_wait.is_zero() {
+        let wait_max = if max_wait.is_zero() {
             ONE_LOOK_WAIT_MAX
         } else {
             max_wait
         };
-        if Box::pin(request.memory.wait_for(bytes, patience)).await {
+        if Box::pin(request.memory.wait_for(bytes, wait_max)).await {
             answer = self.fetch_once(request).await;
             if request.memory.take_refusal().is_none() {
                 return answer;
@@ -154,7 +154,7 @@ impl<'a> Pending<'a> {
             };
             let fetch = Fetch::new(Arc::clone(&terms), parts, caller);
             // If the worker has ended or its disk stalls, the fetch is dropped and the receiver fails.
-            if !workers.exhausts(worker, Patience::Read) {
+            if !workers.exhausts(worker, HangTolerance::Read) {
                 let _ = workers.inboxes()[worker].push(Command::Fetch(fetch));
             }
             replies.push((worker, receiver));
@@ -171,7 +171,7 @@ impl<'a> Pending<'a> {
         let (before, workers) = (self.replies.len(), self.workers);
         let healths = self.replies.iter().filter_map(|&(worker, _)| workers.health(worker));
         let stalls: Vec<_> = healths
-            .map(|health| Box::pin(health.exhausted(Patience::Read)))
+            .map(|health| Box::pin(health.exhausted(HangTolerance::Read)))
             .collect();
         let received = std::future::poll_fn(|cx| {
             self.replies.retain_mut(|(_, receiver)| {
@@ -192,7 +192,7 @@ impl<'a> Pending<'a> {
         tokio::select! {
             biased;
             () = received => {}
-            _ = select_all(stalls) => self.replies.retain(|&(worker, _)| !workers.exhausts(worker, Patience::Read)),
+            _ = select_all(stalls) => self.replies.retain(|&(worker, _)| !workers.exhausts(worker, HangTolerance::Read)),
         }
     }
 

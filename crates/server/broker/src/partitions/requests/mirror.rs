@@ -14,7 +14,7 @@ use crate::api::{
 };
 use crate::partitions::Partitions;
 use crate::partitions::state::command::{Command, MirrorCommand};
-use crate::partitions::state::health::{Patience, patiently};
+use crate::partitions::state::health::{HangTolerance, unless_hung};
 use crate::partitions::state::replies::Replies;
 
 impl Partitions {
@@ -133,7 +133,10 @@ impl Partitions {
         };
         self.shared.workers.send(partition, Command::Mirror(Box::new(command)));
         let health = self.shared.workers.health_of(partition).map(Arc::as_ref);
-        match patiently(health, Patience::Write, replies.take(0)).await.flatten() {
+        match unless_hung(health, HangTolerance::Write, replies.take(0))
+            .await
+            .flatten()
+        {
             Some(result) => result.map_err(|refused| explained(refused.error)),
             None => Err(self.shared.hosting.not_hosted(partition)),
         }

@@ -13,13 +13,13 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::checking;
-use super::validating::{Case, Objection};
+use super::validating::{Case, PendingViolation};
 use crate::api::{
     Acks, FollowerReads, Isolation, ListOffsetRequest, OffsetSpec, PartitionError, ProduceError, ProduceRequest,
 };
 use crate::partitions::Partitions;
 use crate::partitions::state::command::{AcceptedAt, ProduceCommand, ProduceReply};
-use crate::partitions::state::health::{Health, Patience, patiently};
+use crate::partitions::state::health::{HangTolerance, Health, unless_hung};
 use crate::partitions::state::produce_trace::{ProduceTrace, Step};
 use crate::partitions::state::replies::{Outcome, Replies, Reply};
 use crate::partitions::state::workers::Workers;
@@ -31,7 +31,7 @@ pub struct Tickets {
     /// For each batch, the health of its data directory if the broker has several.
     healths: Vec<Option<Arc<Health>>>,
     /// By the index of their batch.
-    objections: BTreeMap<usize, Objection>,
+    pending_violations: BTreeMap<usize, PendingViolation>,
     /// When the first batch for a validated topic was taken up.
     arrival: Option<Instant>,
 }
@@ -41,7 +41,7 @@ impl Tickets {
         Tickets {
             replies: Replies::with_capacity(batches),
             healths: Vec::with_capacity(batches),
-            objections: BTreeMap::new(),
+            pending_violations: BTreeMap::new(),
             arrival: None,
         }
     }
@@ -51,10 +51,11 @@ impl Tickets {
         self.replies.add()
     }
 
-    /// Attaches an objection to the latest batch, and returns the code of its refusal.
-    fn object(&mut self, objection: Objection) -> Option<ErrorCode> {
-        let code = objection.refusal.as_ref().map(|refusal| refusal.code);
-        self.objections.insert(self.healths.len() - 1, objection);
+    /// Attaches a violation to the latest batch, and returns the code of its refusal.
+    fn attach_violation(&mut self, pending_violation: PendingViolation) -> Option<ErrorCode> {
+        let code = pending_violation.refusal.as_ref().map(|refusal| refusal.code);
+        self.pending_violations
+            .insert(self.healths.len() - 1, pending_violation);
         code
     }
 
@@ -68,17 +69,17 @@ impl Tickets {
     }
 
     async fn outcome(&mut self, index: usize) -> Outcome {
-        let outcome = patiently(
+        let outcome = unless_hung(
             self.healths[index].as_deref(),
-            Patience::Write,
+            HangTolerance::Write,
             self.replies.take(index),
         )
         .await;
         // No answer means that the partition is no longer hosted here, its disk hangs, or the broker is stopping.
         let unanswered = || Err(PartitionError::from(ErrorCode::NotLeaderOrFollower).into());
         let mut outcome = outcome.flatten().unwrap_or_else(unanswered);
-        if let Some(objection) = self.objections.remove(&index) {
-            objection.settle(&mut outcome);
+        if let Some(pending_violation) = self.pending_violations.remove(&index) {
+            pending_violation.settle(&mut outcome);
         }
         if let Err(ProduceError { error, .. }) = &mut outcome
             && error.code == ErrorCode::InvalidRecord
@@ -112,7 +113,9 @@ impl CoordinatorTicket {
     /// The offsets given to the batch; `None` if it was refused. The ticket then holds the error.
     pub async fn accepted(&mut self) -> Option<AcceptedAt> {
         let health = self.ticket.0.healths[0].as_deref();
-        patiently(health, Patience::Write, &mut self.accepted).await?.ok()
+        unless_hung(health, HangTolerance::Write, &mut self.accepted)
+            .await?
+            .ok()
     }
 
     /// The ticket that resolves when the batch is committed or refused.
@@ -182,8 +185,12 @@ impl Partitions {
                 };
                 // The box keeps this future small for other topics.
                 let validated = Box::pin(case.accept(&self.shared, &request.records)).await;
-                validated
-                    .map(|(accepted, objection)| (accepted, objection.and_then(|objection| tickets.object(objection))))
+                validated.map(|(accepted, pending_violation)| {
+                    (
+                        accepted,
+                        pending_violation.and_then(|pending_violation| tickets.attach_violation(pending_violation)),
+                    )
+                })
             }
         };
         let (accepted, refusal) = match checked {
@@ -260,7 +267,7 @@ impl Partitions {
             Ok(batch) if batch.size() > COORDINATOR_BATCH_BYTES_MAX => {
                 self.refuse(done, PartitionError::from(ErrorCode::MessageTooLarge))
             }
-            Ok(batch) => match workers.admit(partition, batch.size(), Patience::Write).await {
+            Ok(batch) => match workers.admit(partition, batch.size(), HangTolerance::Write).await {
                 Err(_) => self.refuse(done, self.shared.hosting.not_hosted(partition)),
                 Ok(admission) => Some(ProduceCommand {
                     partition,

@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 use crate::api::{ActiveProducer, EpochEnd, EpochEndRequest, ListOffsetRequest, ListedOffset, PartitionError};
 use crate::partitions::Partitions;
 use crate::partitions::state::command::{Command, EpochEndCommand, ListOffsetCommand};
-use crate::partitions::state::health::Patience;
+use crate::partitions::state::health::HangTolerance;
 
 impl Partitions {
     /// Finds one offset.
@@ -17,7 +17,7 @@ impl Partitions {
             return Err(self.shared.hosting.not_hosted(request.partition));
         }
         let worker = self.shared.workers.owner(request.partition);
-        let answer = self.shared.workers.reply(worker, Patience::Write, answer).await;
+        let answer = self.shared.workers.reply(worker, HangTolerance::Write, answer).await;
         answer.unwrap_or_else(|| Err(PartitionError::from(ErrorCode::RequestTimedOut)))
     }
 
@@ -43,10 +43,10 @@ impl Partitions {
         let (reply, answer) = oneshot::channel();
         let workers = &self.shared.workers;
         let worker = workers.owner(partition);
-        if workers.exhausts(worker, Patience::Write) || !workers.send(partition, command(reply)) {
+        if workers.exhausts(worker, HangTolerance::Write) || !workers.send(partition, command(reply)) {
             return not_hosted();
         }
-        let answer = workers.reply(worker, Patience::Write, answer).await;
+        let answer = workers.reply(worker, HangTolerance::Write, answer).await;
         answer.unwrap_or_else(not_hosted)
     }
 }

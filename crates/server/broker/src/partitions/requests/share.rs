@@ -16,7 +16,7 @@ use crate::backend::{ShareActivity, ShareFetch, ShareRequest, ShareResult};
 use crate::partitions::Partitions;
 use crate::partitions::share::continue_route;
 use crate::partitions::state::command::Command;
-use crate::partitions::state::health::Patience;
+use crate::partitions::state::health::HangTolerance;
 use crate::partitions::state::share_call::{ShareCall, Stage, Stop};
 use crate::partitions::state::shares::{
     DeadLetterCall, Finished, ShareCommand, ShareKey, ShareStatus, ShareStoreCall, ShareStoreId,
@@ -106,7 +106,9 @@ impl Partitions {
             ShareCommand::Activity(ShareKey::new(&group.into(), partition), reply),
         );
         let workers = &self.shared.workers;
-        let answer = workers.reply(workers.owner(partition), Patience::Read, answer).await;
+        let answer = workers
+            .reply(workers.owner(partition), HangTolerance::Read, answer)
+            .await;
         answer.unwrap_or_default()
     }
 
@@ -116,7 +118,7 @@ impl Partitions {
         for (worker, inbox) in self.shared.workers.inboxes().iter().enumerate() {
             let (reply, answer) = oneshot::channel();
             let _ = inbox.push(Command::share(ShareCommand::Survey(reply)));
-            let answer = self.shared.workers.reply(worker, Patience::Read, answer).await;
+            let answer = self.shared.workers.reply(worker, HangTolerance::Read, answer).await;
             for (key, gauges) in answer.unwrap_or_default() {
                 let counters = self.shared.sharing.totals(&key).lock().counters;
                 let status: &mut ShareStatus = statuses.entry((key.group, key.partition.topic)).or_default();

@@ -41,14 +41,14 @@ pub(super) struct Case {
 }
 
 /// Violations whose batch is on its way to the partition.
-pub(super) struct Objection {
+pub(super) struct PendingViolation {
     validation: Arc<Validation>,
     finding: Finding,
     /// `None` in reporting mode.
     pub refusal: Option<PartitionError>,
 }
 
-impl Objection {
+impl PendingViolation {
     /// The partition may have another answer: the batch is a duplicate or out of order, or the leader has changed. Then
     /// the violations do not count.
     pub fn settle(self, outcome: &mut Outcome) {
@@ -73,7 +73,7 @@ impl Case {
         self,
         shared: &Shared,
         records: &Bytes,
-    ) -> Result<(Accepted, Option<Objection>), PartitionError> {
+    ) -> Result<(Accepted, Option<PendingViolation>), PartitionError> {
         let schemas = &shared.validation.schemas;
         let view = schemas.latest().map(|snapshot| (snapshot, false));
         let (accepted, mut verdict) = match self.first_attempt(shared, records, view.clone()).await? {
@@ -95,12 +95,12 @@ impl Case {
             }
         }
         let timed_out = || format!("schema validation took longer than {FULL_TIME_MAX:?}; send smaller batches");
-        let objection = self.object(
+        let pending_violation = self.pending_violation(
             shared,
             batch,
             verdict.map_err(|_| shortened(outage.unwrap_or_else(timed_out))),
         );
-        Ok((accepted, objection))
+        Ok((accepted, pending_violation))
     }
 
     /// Checks and validates an ordinary batch with one decompression. `None` for other batches.
@@ -181,7 +181,12 @@ impl Case {
     }
 
     /// `None` if the batch is valid. An error tells why there is no verdict.
-    fn object(self, shared: &Shared, batch: &Batch, verdict: Result<Verdict, String>) -> Option<Objection> {
+    fn pending_violation(
+        self,
+        shared: &Shared,
+        batch: &Batch,
+        verdict: Result<Verdict, String>,
+    ) -> Option<PendingViolation> {
         let (refusal, counts, first) = match verdict {
             Ok(verdict) => {
                 let mut refusal = check::refused(ErrorCode::InvalidRecord, &verdict.summary()?);
@@ -200,7 +205,7 @@ impl Case {
             }
         };
         let is_refused = !self.config.only_reports;
-        Some(Objection {
+        Some(PendingViolation {
             validation: Arc::clone(&shared.validation),
             finding: Finding {
                 topic: self.topic_id,

@@ -23,7 +23,7 @@ use crate::api::PartitionError;
 use crate::backend::ShareFetch;
 use crate::partitions::state::command::Command;
 use crate::partitions::state::context::Context;
-use crate::partitions::state::health::Patience;
+use crate::partitions::state::health::HangTolerance;
 use crate::partitions::state::hosted::{Slot, Slots};
 use crate::partitions::state::share_call::{ShareCall, Stage};
 use crate::partitions::state::shared::Shared;
@@ -265,7 +265,7 @@ impl SharePartitions {
 pub(crate) fn continue_route(shared: &Shared, call: &Arc<ShareCall>, from: usize) {
     for (position, stop) in call.route.iter().enumerate().skip(from) {
         let command = Command::share(ShareCommand::Fetch(Arc::clone(call), position));
-        let is_stalled = shared.workers.exhausts(stop.worker, Patience::Read);
+        let is_stalled = shared.workers.exhausts(stop.worker, HangTolerance::Read);
         if !is_stalled && shared.workers.inboxes()[stop.worker].push(command).is_ok() {
             return;
         }

@@ -91,19 +91,19 @@ impl Context {
     /// Records that the worker starts a task. Stall detection counts from here.
     pub fn begin(&mut self) {
         self.now = self.shared.clock.now();
-        let pulse = &self.shared.workers.pulses()[self.index];
-        if let Some(since) = pulse.busy_since() {
+        let busy_timer = &self.shared.workers.busy_timers()[self.index];
+        if let Some(since) = busy_timer.busy_since() {
             let took = self.now.moment.since(since);
             self.shared
                 .slow_log
                 .operation(Operation::WorkerCommand, &self.directory.data.path, took);
         }
-        pulse.busy(self.now.moment);
+        busy_timer.busy(self.now.moment);
     }
 
     /// Records that the worker is idle.
     pub fn rest(&self) {
-        self.shared.workers.pulses()[self.index].idle();
+        self.shared.workers.busy_timers()[self.index].idle();
     }
 
     /// A request id that is unique among all workers, because a replica may move to another one.

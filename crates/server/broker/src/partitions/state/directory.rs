@@ -19,7 +19,7 @@ use crate::partitions::state::health::Health;
 use crate::partitions::state::hosted::MarkGate;
 use crate::partitions::state::log_starts::LogStarts;
 use crate::partitions::state::threads::Threads;
-use crate::partitions::state::workers::Pulse;
+use crate::partitions::state::workers::BusyTimer;
 use crate::space::{Level, Room, Space};
 
 /// A change to a replica's folder that waits for a background thread.
@@ -75,7 +75,7 @@ pub(crate) struct Directory {
     pub space: Space,
     pub threads: Threads,
     pub health: Arc<Health>,
-    pub probe: Pulse,
+    pub probe: BusyTimer,
     pub log_starts: LogStarts,
     /// The queue of the job that renames and retires folders; `None` while no such job runs.
     pub retiring: Mutex<Option<Vec<DirectoryJob>>>,
@@ -98,7 +98,7 @@ impl Directory {
             tokio::time::sleep(delay).await;
             if let Some(directory) = weak.upgrade() {
                 let here = Arc::clone(&directory);
-                directory.threads.removals.submit_owed(move || job(&here));
+                directory.threads.removals.submit_required(move || job(&here));
             }
         });
     }

@@ -21,7 +21,7 @@ const ERRORS_GAP_MAX: Duration = Duration::from_secs(10);
 
 /// How long a caller waits for a worker whose disk hangs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Patience {
+pub(crate) enum HangTolerance {
     /// For a moment, because a read can be repeated and usually shares its response with other disks.
     Read,
     /// Until the leaders ask to be replaced.
@@ -30,12 +30,12 @@ pub(crate) enum Patience {
     Endless,
 }
 
-impl Patience {
+impl HangTolerance {
     fn limit(self) -> Condition {
         match self {
-            Patience::Read => Condition::Stalled,
-            Patience::Write => Condition::HeldUp,
-            Patience::Endless => Condition::Failed,
+            HangTolerance::Read => Condition::Stalled,
+            HangTolerance::Write => Condition::HeldUp,
+            HangTolerance::Endless => Condition::Failed,
         }
     }
 }
@@ -111,21 +111,21 @@ impl Health {
             .send_if_modified(|known| *known != Condition::Failed && std::mem::replace(known, newer) != newer);
     }
 
-    pub fn exhausts(&self, patience: Patience) -> bool {
-        *self.condition.borrow() >= patience.limit()
+    pub fn exhausts(&self, tolerance: HangTolerance) -> bool {
+        *self.condition.borrow() >= tolerance.limit()
     }
 
-    pub async fn exhausted(&self, patience: Patience) {
+    pub async fn exhausted(&self, tolerance: HangTolerance) {
         // The sender lives as long as `self`.
         let mut condition = self.condition.subscribe();
-        let _ = condition.wait_for(|&condition| condition >= patience.limit()).await;
+        let _ = condition.wait_for(|&condition| condition >= tolerance.limit()).await;
     }
 }
 
-/// Awaits `work`; `None` if the directory's condition exhausts the caller's patience first.
-pub(crate) async fn patiently<T>(
+/// Awaits `work`; `None` if the directory's condition exhausts the caller's tolerance first.
+pub(crate) async fn unless_hung<T>(
     health: Option<&Health>,
-    patience: Patience,
+    tolerance: HangTolerance,
     work: impl Future<Output = T>,
 ) -> Option<T> {
     let Some(health) = health else {
@@ -134,7 +134,7 @@ pub(crate) async fn patiently<T>(
     tokio::select! {
         biased;
         done = work => Some(done),
-        () = health.exhausted(patience) => None,
+        () = health.exhausted(tolerance) => None,
     }
 }
 

@@ -18,7 +18,7 @@ use crate::pace::turns::Turns;
 use crate::partitions::state::config::PartitionsConfig;
 use crate::partitions::state::directory::{Directory, DirectoryStatus};
 use crate::partitions::state::directory_moves::DirectoryMoves;
-use crate::partitions::state::health::Patience;
+use crate::partitions::state::health::HangTolerance;
 use crate::partitions::state::hosting::Hosting;
 use crate::partitions::state::mailbox::Mailbox;
 use crate::partitions::state::shares::Sharing;
@@ -183,7 +183,7 @@ impl StreamHost for Shared {
     async fn tell_admitted(&self, events: Vec<(TopicPartition, Event)>, pair: &Arc<FollowerPair>, bytes: usize) {
         if let Some((first, _)) = events.first() {
             // The stream also carries the partitions of other disks, so it does not wait for a stalled one.
-            let admission = self.workers.admit(*first, bytes, Patience::Read).await.ok();
+            let admission = self.workers.admit(*first, bytes, HangTolerance::Read).await.ok();
             self.workers.send_events(events, Some(pair), admission);
         }
     }

@@ -78,7 +78,7 @@ pub(crate) enum ShareCommand {
         partition: TopicPartition,
         batches: Vec<AcknowledgementBatch>,
     },
-    /// Continue the call's route at this position.
+    /// Continues a share fetch with the partition at this index of its route.
     Fetch(Arc<ShareCall>, usize),
     /// The call has ended, and must leave the queues of this worker's share-partitions.
     End(Arc<ShareCall>),

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use crate::api::PartitionStatus;
 use crate::partitions::state::command::{Command, Events, ProduceCommand};
 use crate::partitions::state::config::PartitionsConfig;
-use crate::partitions::state::health::{Health, Patience, patiently};
+use crate::partitions::state::health::{HangTolerance, Health, unless_hung};
 use crate::partitions::state::inbox::{Admission, Closed, Inbox, Space};
 use crate::replica_streams::followers::FollowerPair;
 
@@ -29,8 +29,8 @@ pub(crate) struct Workers {
     inboxes: Vec<Arc<Inbox<Command>>>,
     /// For each worker, the space of the batches from leaders that it has not appended yet.
     replicated: Vec<Space>,
-    pulses: Vec<Pulse>,
-    writes: Vec<Pulse>,
+    busy_timers: Vec<BusyTimer>,
+    writes: Vec<BusyTimer>,
     per_directory: usize,
     /// `None` with one directory. A sender holds the lock until its command is queued, so that no command of a
     /// replica that moves overtakes another.
@@ -48,8 +48,8 @@ impl Workers {
             replicated: (0..count)
                 .map(|_| Space::new(config.replica_bytes_max / count))
                 .collect(),
-            pulses: (0..count).map(|_| Pulse::default()).collect(),
-            writes: (0..count).map(|_| Pulse::default()).collect(),
+            busy_timers: (0..count).map(|_| BusyTimer::default()).collect(),
+            writes: (0..count).map(|_| BusyTimer::default()).collect(),
             per_directory,
             routes: (!healths.is_empty()).then(RwLock::default),
             healths,
@@ -109,22 +109,22 @@ impl Workers {
         self.healths.get(self.directory_of(partition).unwrap_or(0))
     }
 
-    /// Whether a caller with this patience should not even queue a command.
-    pub fn exhausts(&self, worker: usize, patience: Patience) -> bool {
-        self.health(worker).is_some_and(|health| health.exhausts(patience))
+    /// Whether a caller with this tolerance should not even queue a command.
+    pub fn exhausts(&self, worker: usize, tolerance: HangTolerance) -> bool {
+        self.health(worker).is_some_and(|health| health.exhausts(tolerance))
     }
 
     /// Waits for a worker's reply; `None` if the worker has dropped the request, or its disk hangs.
-    pub async fn reply<T>(&self, worker: usize, patience: Patience, reply: oneshot::Receiver<T>) -> Option<T> {
+    pub async fn reply<T>(&self, worker: usize, tolerance: HangTolerance, reply: oneshot::Receiver<T>) -> Option<T> {
         let health = self.health(worker).map(Arc::as_ref);
-        patiently(health, patience, reply).await?.ok()
+        unless_hung(health, tolerance, reply).await?.ok()
     }
 
     /// Waits until a producer's batch may be queued for a partition.
     pub async fn admit_produced(&self, partition: TopicPartition, bytes: usize) -> Result<Admission, Closed> {
         let worker = self.owner(partition);
         let admitted = self.inboxes[worker].admit_produced(hash_of(partition), bytes);
-        self.unless_held_up(worker, Patience::Write, admitted).await
+        self.unless_held_up(worker, HangTolerance::Write, admitted).await
     }
 
     /// Like `admit_produced`, for the broker's own batches and for messages of followers.
@@ -132,24 +132,24 @@ impl Workers {
         &self,
         partition: TopicPartition,
         bytes: usize,
-        patience: Patience,
+        tolerance: HangTolerance,
     ) -> Result<Admission, Closed> {
         let worker = self.owner(partition);
-        self.unless_held_up(worker, patience, self.inboxes[worker].admit(bytes))
+        self.unless_held_up(worker, tolerance, self.inboxes[worker].admit(bytes))
             .await
     }
 
     async fn unless_held_up(
         &self,
         worker: usize,
-        patience: Patience,
+        tolerance: HangTolerance,
         admitted: impl Future<Output = Result<Admission, Closed>>,
     ) -> Result<Admission, Closed> {
-        if self.exhausts(worker, patience) {
+        if self.exhausts(worker, tolerance) {
             return Err(Closed);
         }
         let health = self.health(worker).map(Arc::as_ref);
-        patiently(health, patience, admitted).await.unwrap_or(Err(Closed))
+        unless_hung(health, tolerance, admitted).await.unwrap_or(Err(Closed))
     }
 
     pub fn inboxes(&self) -> &[Arc<Inbox<Command>>] {
@@ -164,12 +164,12 @@ impl Workers {
         directory * self.per_directory..(directory + 1) * self.per_directory
     }
 
-    pub fn pulses(&self) -> &[Pulse] {
-        &self.pulses
+    pub fn busy_timers(&self) -> &[BusyTimer] {
+        &self.busy_timers
     }
 
     /// The writes to the journals, by worker.
-    pub fn writes(&self) -> &[Pulse] {
+    pub fn writes(&self) -> &[BusyTimer] {
         &self.writes
     }
 
@@ -206,12 +206,12 @@ impl Workers {
     }
 
     /// The statuses of the partitions in all directories that respond.
-    pub async fn statuses(&self, patience: Patience) -> Vec<PartitionStatus> {
+    pub async fn statuses(&self, tolerance: HangTolerance) -> Vec<PartitionStatus> {
         let mut statuses = Vec::new();
         for directory in 0..self.healths.len().max(1) {
             statuses = joined(
                 statuses,
-                self.unsorted_statuses(directory, patience).await.unwrap_or_default(),
+                self.unsorted_statuses(directory, tolerance).await.unwrap_or_default(),
             );
         }
         statuses.sort_by_cached_key(|status| status.partition);
@@ -221,24 +221,24 @@ impl Workers {
     }
 
     /// `None` if a worker of the directory has ended or does not respond.
-    pub async fn statuses_in(&self, directory: usize, patience: Patience) -> Option<Vec<PartitionStatus>> {
-        let mut statuses = self.unsorted_statuses(directory, patience).await?;
+    pub async fn statuses_in(&self, directory: usize, tolerance: HangTolerance) -> Option<Vec<PartitionStatus>> {
+        let mut statuses = self.unsorted_statuses(directory, tolerance).await?;
         statuses.sort_by_cached_key(|status| status.partition);
         Some(statuses)
     }
 
-    async fn unsorted_statuses(&self, directory: usize, patience: Patience) -> Option<Vec<PartitionStatus>> {
+    async fn unsorted_statuses(&self, directory: usize, tolerance: HangTolerance) -> Option<Vec<PartitionStatus>> {
         let mut asked = Vec::new();
         for worker in self.numbers_in(directory) {
             let (reply, answer) = oneshot::channel();
-            if !self.exhausts(worker, patience) {
+            if !self.exhausts(worker, tolerance) {
                 let _ = self.inboxes[worker].push(Command::Statuses { reply });
             }
             asked.push((worker, answer));
         }
         let mut statuses = Vec::new();
         for (worker, answer) in asked {
-            statuses = joined(statuses, self.reply(worker, patience, answer).await?);
+            statuses = joined(statuses, self.reply(worker, tolerance, answer).await?);
         }
         Some(statuses)
     }
@@ -252,7 +252,7 @@ impl Workers {
         while let Some((worker, others)) = self.split_by_owner(&mut events) {
             let own = std::mem::replace(&mut events, others);
             let admitted = self.replicated[worker].admit(own.iter().map(size).sum());
-            match patiently(self.health(worker).map(Arc::as_ref), Patience::Read, admitted).await {
+            match unless_hung(self.health(worker).map(Arc::as_ref), HangTolerance::Read, admitted).await {
                 Some(admission) => self.send_events(own, None, admission.ok()),
                 // The stream also serves other disks. The replicas of a stalled one subscribe again later.
                 None => self.send_events(own.into_iter().map(|(id, event)| (id, without_room(event))), None, None),
@@ -311,17 +311,17 @@ fn hash_of(partition: TopicPartition) -> u64 {
 
 /// When a worker started its current task, or the write to its journal.
 #[derive(Debug)]
-pub(crate) struct Pulse(AtomicU64);
+pub(crate) struct BusyTimer(AtomicU64);
 
 const IDLE: u64 = u64::MAX;
 
-impl Default for Pulse {
-    fn default() -> Pulse {
-        Pulse(AtomicU64::new(IDLE))
+impl Default for BusyTimer {
+    fn default() -> BusyTimer {
+        BusyTimer(AtomicU64::new(IDLE))
     }
 }
 
-impl Pulse {
+impl BusyTimer {
     pub fn busy(&self, since: Moment) {
         self.0.store(since.0, Ordering::Relaxed);
     }

@@ -17,7 +17,7 @@ async fn a_flood_waits_for_the_disk_and_keeps_its_order() {
     let stall = |_| {
         let (resume, stalled) = mpsc::channel::<()>();
         let flushes = &shared.directories[0].threads.flushes;
-        flushes.submit_owed(move || stalled.recv().unwrap_or(()));
+        flushes.submit_required(move || stalled.recv().unwrap_or(()));
         resume
     };
     let stalls: Vec<_> = (0..shared.config.flush_threads).map(stall).collect();
@@ -51,7 +51,7 @@ async fn a_batch_that_expands_hugely_waits_only_for_others_of_its_kind() {
     led(node, ORDERS).await;
     let pool = &node.partitions.shared.checks.large;
     let (resume, stalled) = mpsc::channel::<()>();
-    pool.submit_owed(move || stalled.recv().unwrap_or(()));
+    pool.submit_required(move || stalled.recv().unwrap_or(()));
 
     let value = "x".repeat(9 << 20);
     let plain = Batch::parse(batch(&[&value])).unwrap();

@@ -14,9 +14,9 @@ use klamm_hosting::{Activity, Condition, DiskWatch};
 use klamm_log::OpenMode;
 
 use crate::partitions::state::directory::Directory;
-use crate::partitions::state::health::Patience;
+use crate::partitions::state::health::HangTolerance;
 use crate::partitions::state::shared::Shared;
-use crate::partitions::state::workers::Pulse;
+use crate::partitions::state::workers::BusyTimer;
 use crate::partitions::to_controller::requests::Damage;
 
 const PROBE_FILE: &str = "probe";
@@ -75,7 +75,7 @@ async fn watch(weak: Weak<Shared>, number: usize) {
             shared.announce_directories();
         }
         drop(shared);
-        let _ = tokio::time::timeout(LOOK_INTERVAL, health.exhausted(Patience::Endless)).await;
+        let _ = tokio::time::timeout(LOOK_INTERVAL, health.exhausted(HangTolerance::Endless)).await;
     }
     if let Some(shared) = weak.upgrade() {
         take_offline(&shared, &shared.directories[number]);
@@ -91,13 +91,13 @@ async fn watch(weak: Weak<Shared>, number: usize) {
 }
 
 fn look(shared: &Shared, directory: &Directory, disk: &mut DiskWatch) {
-    let oldest = |pulses: &[Pulse]| {
-        let own = pulses[directory.workers.clone()].iter();
-        own.filter_map(Pulse::busy_since).min()
+    let oldest = |busy_timers: &[BusyTimer]| {
+        let own = busy_timers[directory.workers.clone()].iter();
+        own.filter_map(BusyTimer::busy_since).min()
     };
     let syncs = [oldest(shared.workers.writes()), directory.probe.busy_since()];
     let activity = Activity {
-        worker: oldest(shared.workers.pulses()),
+        worker: oldest(shared.workers.busy_timers()),
         sync: syncs.into_iter().flatten().min(),
     };
     // The limit is looked up only for a disk that is busy, which is rare at any one moment.
@@ -121,7 +121,7 @@ fn take_offline(shared: &Arc<Shared>, directory: &Arc<Directory>) {
     let mut assigned = shared.hosting.assigned.lock();
     let lost: HashSet<_> = assigned.roster.directory_failed(directory.id).into_iter().collect();
     let found: Vec<_> = assigned.found.extract_if(|&(_, id), _| id == directory.id).collect();
-    directory.threads.background.submit_owed(move || drop(found));
+    directory.threads.background.submit_required(move || drop(found));
     for &partition in &lost {
         assigned.deferred.remove(&partition);
         shared.workers.route(partition, None);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use klamm_hosting::{Convergence, directory_name};
 
 use crate::api::{PartitionRole, PartitionStatus};
-use crate::partitions::state::health::Patience;
+use crate::partitions::state::health::HangTolerance;
 use crate::partitions::state::shared::Shared;
 use crate::space::Level;
 
@@ -21,7 +21,7 @@ pub(crate) async fn watch(shared: Weak<Shared>) {
         let Some(shared) = shared.upgrade() else { return };
         let has_moves = shared.hosting.assigned.lock().roster.has_moves();
         let statuses = if has_moves {
-            shared.workers.statuses(Patience::Read).await
+            shared.workers.statuses(HangTolerance::Read).await
         } else {
             Vec::new()
         };

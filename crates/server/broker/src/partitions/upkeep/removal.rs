@@ -67,6 +67,6 @@ impl Directory {
     /// Removes a folder that no reader uses, such as one that an earlier run marked deleted.
     pub(crate) fn remove_leftover(self: &Arc<Self>, path: PathBuf) {
         let here = Arc::clone(self);
-        self.threads.removals.submit_owed(move || here.remove_folder(&path));
+        self.threads.removals.submit_required(move || here.remove_folder(&path));
     }
 }

@@ -19,7 +19,7 @@ const LOOKS: Looks = Looks {
 /// Checks the workers at intervals, until the data path is dropped.
 pub(crate) async fn watch(shared: Weak<Shared>) {
     let Some(first) = shared.upgrade() else { return };
-    let mut judge = Judge::new(LOOKS, first.clock.moment(), first.workers.pulses().len());
+    let mut judge = Judge::new(LOOKS, first.clock.moment(), first.workers.busy_timers().len());
     drop(first);
     let mut pause = LOOKS.interval;
     loop {
@@ -32,12 +32,15 @@ pub(crate) async fn watch(shared: Weak<Shared>) {
 /// Returns the time until the next check.
 fn look(shared: &Arc<Shared>, judge: &mut Judge) -> Duration {
     let image = shared.hosting.image.load_full();
-    let mut busy = vec![None; shared.workers.pulses().len()];
+    let mut busy = vec![None; shared.workers.busy_timers().len()];
     for directory in shared.working() {
         for worker in directory.workers.clone() {
             // A probe that hangs also moves the leaders of idle partitions.
-            let pulses = [&shared.workers.pulses()[worker], &directory.probe];
-            busy[worker] = pulses.iter().filter_map(|pulse| pulse.busy_since()).min();
+            let busy_timers = [&shared.workers.busy_timers()[worker], &directory.probe];
+            busy[worker] = busy_timers
+                .iter()
+                .filter_map(|busy_timer| busy_timer.busy_since())
+                .min();
         }
     }
     let lag = shared.hosting.replica_lag_time_max();

@@ -19,7 +19,7 @@ use super::{Worker, retiring};
 use crate::pace::turns::{Due, Turns};
 use crate::partitions::state::command::Command;
 use crate::partitions::state::directory::{Directory, DirectoryJob};
-use crate::partitions::state::health::Patience;
+use crate::partitions::state::health::HangTolerance;
 use crate::partitions::state::hosted::{Slot, Waiting};
 use crate::partitions::state::shared::Shared;
 
@@ -187,7 +187,7 @@ impl Worker {
         };
         let is_intact =
             log.failure().is_none() && !hosted.replica.is_damaged() && hosted.replica.role() != Role::Stopped;
-        if !is_intact || moving.target.health.exhausts(Patience::Read) {
+        if !is_intact || moving.target.health.exhausts(HangTolerance::Read) {
             return None;
         }
         if moving.future.is_none() {

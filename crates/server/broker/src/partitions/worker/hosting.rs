@@ -34,7 +34,7 @@ impl Worker {
         self.slots.insert(partition.id, Slot::Opening(waiting));
         let (data, inbox) = (Arc::clone(&self.ctx.directory.data), self.ctx.inbox());
         let now = self.ctx.now.wall;
-        self.ctx.directory.threads.creations.submit_owed(move || {
+        self.ctx.directory.threads.creations.submit_required(move || {
             let opened = data.create(&partition, config, now);
             let _ = inbox.push(Command::Hosted(Box::new(HostedLog { partition, opened })));
         });
@@ -114,7 +114,7 @@ impl Worker {
         self.slots
             .insert(partition, Slot::Truncating(hosted, Waiting::default()));
         let now = self.ctx.now.wall;
-        self.ctx.directory.threads.background.submit_owed(move || {
+        self.ctx.directory.threads.background.submit_required(move || {
             let mut log = *log;
             let outcome = data.truncate(&named, &mut log, order, protection, now);
             let _ = inbox.push(Command::LogReturned(Box::new(LogReturned {
@@ -276,7 +276,7 @@ impl Worker {
             .into_iter()
             .min_by_key(|pool| pool.open())
             .expect("there are two pools");
-        pool.submit_owed(move || {
+        pool.submit_required(move || {
             if let Err(error) = directory.data.close(&hosted.named(), &hosted.replica, *log) {
                 tracing::error!(partition = &*hosted.name, error = chain(&error), "closing a log failed");
                 directory.stopped_unclean();

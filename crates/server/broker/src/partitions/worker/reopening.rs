@@ -31,7 +31,7 @@ impl Worker {
             Arc::clone(&self.ctx.directory.data),
             self.ctx.inbox(),
         );
-        self.ctx.directory.threads.background.submit_owed(move || {
+        self.ctx.directory.threads.background.submit_required(move || {
             mark_gate.shut();
             let mut log = *log;
             let event = data.reopen(&named, &mut log, shortfall, now);

@@ -23,7 +23,7 @@ pub(super) fn add(shared: &Arc<Shared>, directory: &Arc<Directory>, job: Directo
 /// Starts the job that empties the queue.
 pub(crate) fn schedule(shared: &Arc<Shared>, directory: &Arc<Directory>) {
     let (shared, here) = (Arc::clone(shared), Arc::clone(directory));
-    directory.threads.background.submit_owed(move || {
+    directory.threads.background.submit_required(move || {
         while let Some(batch) = next_batch(&here) {
             run(&shared, &here, batch);
         }

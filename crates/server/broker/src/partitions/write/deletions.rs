@@ -42,7 +42,7 @@ pub(crate) fn store(ctx: &Context, hosted: &Hosted, log: &Log, log_start: LogSta
     ctx.directory.data.checkpoints.update(hosted.id, checkpoint);
     ctx.directory.log_starts.0.lock().push((hosted.id, log_start));
     let (shared, directory) = (Arc::clone(&ctx.shared), Arc::clone(&ctx.directory));
-    ctx.directory.threads.background.submit_owed(move || {
+    ctx.directory.threads.background.submit_required(move || {
         // An earlier job, or the housekeeper, may have taken this log start along.
         if !directory.log_starts.0.lock().is_empty() {
             write(&shared, &directory);

@@ -28,13 +28,13 @@ pub(crate) fn start(ctx: &mut Context, job: DiskJob) {
                     .directory
                     .threads
                     .flushes
-                    .submit_owed(move || run(&shared, &shared.directories[directory], flushing)),
+                    .submit_required(move || run(&shared, &shared.directories[directory], flushing)),
                 Lane::CatchUp => in_bursts(&shared, &ctx.directory, |bursts, now| bursts.add(flushing, now)),
             }
         }
         DiskJob::Sync(..) => {
             let inbox = ctx.inbox();
-            ctx.directory.threads.syncs.submit_owed(move || {
+            ctx.directory.threads.syncs.submit_required(move || {
                 // The worker may have ended.
                 let _ = inbox.push(Command::Flushed(Box::new(job.run())));
             });
@@ -63,7 +63,7 @@ fn in_bursts(
     let begins = change(&mut directory.threads.catch_up_flushes.lock(), Instant::now());
     for flushing in begins {
         let (shared, here) = (Arc::clone(shared), Arc::clone(directory));
-        directory.threads.flushes.submit_owed(move || {
+        directory.threads.flushes.submit_required(move || {
             run(&shared, &here, flushing);
             let pause = here.threads.catch_up_flushes.lock().ended(Instant::now());
             if let Some(pause) = pause {

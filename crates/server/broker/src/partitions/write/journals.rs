@@ -41,7 +41,7 @@ pub(crate) fn prepare(shared: &Arc<Shared>, directory: &Arc<Directory>, journal:
             .low
             .saturating_add(bytes.saturating_mul(count(shared, directory) as u64));
     let (shared, here) = (Arc::clone(shared), Arc::clone(directory));
-    directory.threads.syncs.submit_owed(move || {
+    directory.threads.syncs.submit_required(move || {
         let disk = here.data.disk.as_ref();
         let size = disk.open(&path, OpenMode::Read).and_then(|file| file.size());
         let has_its_room = size.is_ok_and(|size| size >= bytes);

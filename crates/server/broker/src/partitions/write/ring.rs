@@ -60,7 +60,7 @@ pub(crate) fn start(ctx: &mut Context, write: JournalWrite) {
 
 fn write_on_thread(ctx: &Context, write: JournalWrite) {
     let (shared, index) = (Arc::clone(&ctx.shared), ctx.index);
-    ctx.directory.threads.journal.submit_owed(move || {
+    ctx.directory.threads.journal.submit_required(move || {
         let written = Box::new(DiskResult::GroupCommit(write.run()));
         ended(&shared, index);
         // The worker may have ended.

@@ -57,7 +57,7 @@ fn change(ctx: &Context, hosted: &Hosted, log: &Log, change: Change) {
     let (disk, dir) = (Arc::clone(log.disk()), log.dir().to_owned());
     let (inbox, gate) = (ctx.inbox(), Arc::clone(&hosted.mark_gate));
     let (partition, name) = (hosted.id, Arc::clone(&hosted.name));
-    ctx.directory.threads.background.submit_owed(move || {
+    ctx.directory.threads.background.submit_required(move || {
         let changed = gate.pass(|| change.perform(disk.as_ref(), &dir));
         let event = match changed {
             Ok(()) => change.done(),

@@ -44,7 +44,7 @@ fn sequences(arrived: &[Delivery]) -> Vec<u32> {
 }
 
 #[test]
-fn fine_weather_lets_everything_through_at_once() {
+fn a_healthy_link_lets_everything_through_at_once() {
     let mut rules = PacketRules::new(7);
     let arrived = send(&mut rules, 100);
     assert_eq!(sequences(&arrived), (0..100).collect::<Vec<_>>());

@@ -16,7 +16,7 @@ enum Phase {
 }
 
 #[derive(Default)]
-struct Seat {
+struct Membership {
     protocols: Vec<(&'static str, Bytes)>,
     joined: bool,
     join: Option<Waiting>,
@@ -34,7 +34,7 @@ struct Seat {
 pub struct Group {
     protocol: GroupProtocol,
     partitions: i32,
-    seats: BTreeMap<String, Seat>,
+    memberships: BTreeMap<String, Membership>,
     /// The generation, or the group epoch.
     generation: i32,
     phase: Phase,
@@ -71,7 +71,7 @@ impl Group {
         Group {
             protocol,
             partitions,
-            seats: BTreeMap::new(),
+            memberships: BTreeMap::new(),
             generation: 1,
             phase: Phase::Stable,
             leader: String::new(),
@@ -80,8 +80,8 @@ impl Group {
         }
     }
 
-    pub fn seats(&self) -> Vec<String> {
-        self.seats.keys().cloned().collect()
+    pub fn memberships(&self) -> Vec<String> {
+        self.memberships.keys().cloned().collect()
     }
 
     /// Takes the responses to requests that had to wait.
@@ -91,41 +91,43 @@ impl Group {
 
     /// The coordinator moves. Returns the waiting requests, which it never answers.
     pub fn drop_waiting(&mut self) -> Vec<Waiting> {
-        let seats = self.seats.values_mut();
-        seats
-            .flat_map(|seat| [seat.join.take(), seat.sync.take()])
+        let memberships = self.memberships.values_mut();
+        memberships
+            .flat_map(|membership| [membership.join.take(), membership.sync.take()])
             .flatten()
             .collect()
     }
 
     /// Removes a member whose session has ended, and returns its waiting requests.
     pub fn remove(&mut self, member_id: &str) -> Vec<Waiting> {
-        let Some(seat) = self.seats.remove(member_id) else {
+        let Some(membership) = self.memberships.remove(member_id) else {
             return Vec::new();
         };
         match self.protocol {
             GroupProtocol::Classic => self.rebalance(),
             GroupProtocol::Consumer => self.retarget(),
         }
-        [seat.join, seat.sync].into_iter().flatten().collect()
+        [membership.join, membership.sync].into_iter().flatten().collect()
     }
 
     /// Whether the coordinator counts this consumer as a member with its partitions.
     pub fn counts(&self, core: &Core) -> bool {
         match self.protocol {
-            GroupProtocol::Classic => self.seats.contains_key(&core.classic.member_id) && !core.classic.lost,
-            GroupProtocol::Consumer => self.seats.contains_key(&core.config.member_id) && core.reconciler.epoch > 0,
+            GroupProtocol::Classic => self.memberships.contains_key(&core.classic.member_id) && !core.classic.lost,
+            GroupProtocol::Consumer => {
+                self.memberships.contains_key(&core.config.member_id) && core.reconciler.epoch > 0
+            }
         }
     }
 
     pub fn may_commit(&self, identity: &Identity) -> ErrorCode {
-        let Some(seat) = self.seats.get(&identity.member_id) else {
+        let Some(membership) = self.memberships.get(&identity.member_id) else {
             return ErrorCode::UnknownMemberId;
         };
         match self.protocol {
             GroupProtocol::Classic if identity.generation != self.generation => ErrorCode::IllegalGeneration,
             GroupProtocol::Classic if self.phase == Phase::Syncing => ErrorCode::RebalanceInProgress,
-            GroupProtocol::Consumer if identity.generation != seat.epoch => ErrorCode::StaleMemberEpoch,
+            GroupProtocol::Consumer if identity.generation != membership.epoch => ErrorCode::StaleMemberEpoch,
             GroupProtocol::Classic | GroupProtocol::Consumer => ErrorCode::None,
         }
     }
@@ -156,19 +158,19 @@ impl Group {
                 ..refused_join(ErrorCode::MemberIdRequired)
             }));
         }
-        let fresh = !self.seats.contains_key(&member_id);
+        let fresh = !self.memberships.contains_key(&member_id);
         // A removed member gets an error, but not one that has just received its id.
         if fresh && member_id != format!("id{}", self.ids) {
             return Some(Response::Joined(refused_join(ErrorCode::UnknownMemberId)));
         }
         if self.phase != Phase::Joining || fresh {
-            self.seats.entry(member_id.clone()).or_default();
+            self.memberships.entry(member_id.clone()).or_default();
             if self.phase != Phase::Joining {
                 self.rebalance();
             }
         }
-        let seat = self.seats.entry(member_id).or_default();
-        (seat.protocols, seat.joined, seat.join) = (call.protocols.clone(), true, Some(waiting));
+        let membership = self.memberships.entry(member_id).or_default();
+        (membership.protocols, membership.joined, membership.join) = (call.protocols.clone(), true, Some(waiting));
         self.complete();
         None
     }
@@ -176,9 +178,9 @@ impl Group {
     /// Starts a rebalance: all members have to join again, and waiting SyncGroup requests get an error.
     fn rebalance(&mut self) {
         self.phase = Phase::Joining;
-        for seat in self.seats.values_mut() {
-            seat.joined = seat.join.is_some();
-            if let Some((index, id)) = seat.sync.take() {
+        for membership in self.memberships.values_mut() {
+            membership.joined = membership.join.is_some();
+            if let Some((index, id)) = membership.sync.take() {
                 let answer = Response::Synced {
                     code: ErrorCode::RebalanceInProgress,
                     assignment: Bytes::new(),
@@ -190,29 +192,32 @@ impl Group {
     }
 
     fn complete(&mut self) {
-        if self.phase != Phase::Joining || self.seats.is_empty() || self.seats.values().any(|seat| !seat.joined) {
+        if self.phase != Phase::Joining
+            || self.memberships.is_empty()
+            || self.memberships.values().any(|membership| !membership.joined)
+        {
             return;
         }
         self.generation += 1;
         self.phase = Phase::Syncing;
-        if !self.seats.contains_key(&self.leader) {
-            self.leader = self.seats.keys().next().cloned().unwrap_or_default();
+        if !self.memberships.contains_key(&self.leader) {
+            self.leader = self.memberships.keys().next().cloned().unwrap_or_default();
         }
-        let member = |(id, seat): (&String, &Seat)| JoinedMember {
+        let member = |(id, membership): (&String, &Membership)| JoinedMember {
             member_id: id.clone(),
             instance_id: None,
-            metadata: seat.protocols[0].1.clone(),
+            metadata: membership.protocols[0].1.clone(),
         };
-        let members: Vec<JoinedMember> = self.seats.iter().map(member).collect();
-        for (id, seat) in &mut self.seats {
-            let Some((index, request)) = seat.join.take() else {
+        let members: Vec<JoinedMember> = self.memberships.iter().map(member).collect();
+        for (id, membership) in &mut self.memberships {
+            let Some((index, request)) = membership.join.take() else {
                 continue;
             };
             let answer = JoinResponse {
                 code: ErrorCode::None,
                 generation: self.generation,
                 protocol_type: Some("consumer".to_owned()),
-                protocol_name: seat.protocols[0].0.to_owned(),
+                protocol_name: membership.protocols[0].0.to_owned(),
                 leader: self.leader.clone(),
                 skip_assignment: false,
                 member_id: id.clone(),
@@ -229,7 +234,7 @@ impl Group {
                 assignment: Bytes::new(),
             })
         };
-        let Some(seat) = self.seats.get_mut(&call.identity.member_id) else {
+        let Some(membership) = self.memberships.get_mut(&call.identity.member_id) else {
             return refused(ErrorCode::UnknownMemberId);
         };
         if call.identity.generation != self.generation {
@@ -240,20 +245,20 @@ impl Group {
             Phase::Stable => {
                 return Some(Response::Synced {
                     code: ErrorCode::None,
-                    assignment: seat.assignment.clone(),
+                    assignment: membership.assignment.clone(),
                 });
             }
-            Phase::Syncing => seat.sync = Some(waiting),
+            Phase::Syncing => membership.sync = Some(waiting),
         }
         if call.identity.member_id == self.leader {
             self.phase = Phase::Stable;
             let given: BTreeMap<&String, &Bytes> = call.assignments.iter().map(|(id, bytes)| (id, bytes)).collect();
-            for (id, seat) in &mut self.seats {
-                seat.assignment = given.get(id).map(|&bytes| bytes.clone()).unwrap_or_default();
-                if let Some((index, request)) = seat.sync.take() {
+            for (id, membership) in &mut self.memberships {
+                membership.assignment = given.get(id).map(|&bytes| bytes.clone()).unwrap_or_default();
+                if let Some((index, request)) = membership.sync.take() {
                     let answer = Response::Synced {
                         code: ErrorCode::None,
-                        assignment: seat.assignment.clone(),
+                        assignment: membership.assignment.clone(),
                     };
                     self.ready.push((index, request, answer));
                 }
@@ -264,7 +269,7 @@ impl Group {
 
     fn heartbeat(&self, identity: &Identity) -> ErrorCode {
         match self.phase {
-            _ if !self.seats.contains_key(&identity.member_id) => ErrorCode::UnknownMemberId,
+            _ if !self.memberships.contains_key(&identity.member_id) => ErrorCode::UnknownMemberId,
             _ if identity.generation != self.generation => ErrorCode::IllegalGeneration,
             Phase::Joining => ErrorCode::RebalanceInProgress,
             Phase::Syncing | Phase::Stable => ErrorCode::None,
@@ -274,10 +279,10 @@ impl Group {
     /// Assigns all partitions again and ignores their owners: the more partitions move, the better for the test.
     fn retarget(&mut self) {
         self.generation += 1;
-        let (count, shift) = (self.seats.len(), self.generation.unsigned_abs() as usize);
-        for (place, seat) in self.seats.values_mut().enumerate() {
+        let (count, shift) = (self.memberships.len(), self.generation.unsigned_abs() as usize);
+        for (place, membership) in self.memberships.values_mut().enumerate() {
             let mine = |number: &i32| (number.unsigned_abs() as usize + shift) % count == place;
-            seat.target = (0..self.partitions).filter(mine).collect();
+            membership.target = (0..self.partitions).filter(mine).collect();
         }
     }
 
@@ -287,7 +292,7 @@ impl Group {
         match epoch {
             0 => {
                 assert_eq!(call.owned, Some(BTreeSet::new()), "who joins owns nothing");
-                self.seats.insert(id.clone(), Seat::default());
+                self.memberships.insert(id.clone(), Membership::default());
                 self.retarget();
             }
             -1 => {
@@ -299,7 +304,7 @@ impl Group {
             }
             _ => {}
         }
-        let Some(seat) = self.seats.get_mut(&id) else {
+        let Some(membership) = self.memberships.get_mut(&id) else {
             return refused_beat(ErrorCode::UnknownMemberId);
         };
         let owned = call
@@ -307,51 +312,58 @@ impl Group {
             .as_ref()
             .map(|owned| owned.iter().map(|(_, number)| *number).collect::<BTreeSet<i32>>());
         // The response with the current epoch may have been lost.
-        let late = epoch == seat.previous && owned.as_ref().is_some_and(|owned| owned.is_subset(&seat.told));
-        if epoch > 0 && epoch != seat.epoch && !late {
+        let late =
+            epoch == membership.previous && owned.as_ref().is_some_and(|owned| owned.is_subset(&membership.told));
+        if epoch > 0 && epoch != membership.epoch && !late {
             return refused_beat(ErrorCode::FencedMemberEpoch);
         }
         if let Some(owned) = owned {
-            if seat.to_revoke.is_disjoint(&owned) {
-                seat.to_revoke.clear();
+            if membership.to_revoke.is_disjoint(&owned) {
+                membership.to_revoke.clear();
             }
             // What it loses and does not own goes to others at once.
-            let (told, target) = (&mut seat.told, &seat.target);
+            let (told, target) = (&mut membership.told, &membership.target);
             told.retain(|number| target.contains(number) || owned.contains(number));
-            seat.owned = owned;
+            membership.owned = owned;
         }
         self.reconcile(&id)
     }
 
     fn reconcile(&mut self, id: &str) -> ConsumerHeartbeatResponse {
-        let others = self.seats.iter().filter(|(other, _)| *other != id);
+        let others = self.memberships.iter().filter(|(other, _)| *other != id);
         let held: BTreeSet<i32> = others
-            .flat_map(|(_, seat)| seat.told.iter().chain(&seat.owned).chain(&seat.to_revoke))
+            .flat_map(|(_, membership)| {
+                membership
+                    .told
+                    .iter()
+                    .chain(&membership.owned)
+                    .chain(&membership.to_revoke)
+            })
             .copied()
             .collect();
         let generation = self.generation;
-        let seat = self.seats.get_mut(id).expect("it is there");
-        let gone: BTreeSet<i32> = seat
+        let membership = self.memberships.get_mut(id).expect("it is there");
+        let gone: BTreeSet<i32> = membership
             .told
-            .union(&seat.owned)
-            .filter(|number| !seat.target.contains(number))
+            .union(&membership.owned)
+            .filter(|number| !membership.target.contains(number))
             .copied()
             .collect();
-        seat.to_revoke.extend(gone);
-        if seat.to_revoke.is_empty() {
-            if seat.epoch != generation {
-                (seat.previous, seat.epoch) = (seat.epoch, generation);
+        membership.to_revoke.extend(gone);
+        if membership.to_revoke.is_empty() {
+            if membership.epoch != generation {
+                (membership.previous, membership.epoch) = (membership.epoch, generation);
             }
-            seat.told = seat.target.difference(&held).copied().collect();
+            membership.told = membership.target.difference(&held).copied().collect();
         } else {
-            seat.told.retain(|number| seat.target.contains(number));
+            membership.told.retain(|number| membership.target.contains(number));
             // A member that has just joined needs an epoch nevertheless.
-            seat.epoch = seat.epoch.max(1);
+            membership.epoch = membership.epoch.max(1);
         }
         ConsumerHeartbeatResponse {
-            epoch: seat.epoch,
+            epoch: membership.epoch,
             interval: Duration::from_secs(1),
-            assignment: Some([(topic_id("t"), seat.told.clone())].into()),
+            assignment: Some([(topic_id("t"), membership.told.clone())].into()),
             ..refused_beat(ErrorCode::None)
         }
     }

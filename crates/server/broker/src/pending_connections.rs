@@ -1,6 +1,6 @@
 //! Limits the connections that have not sent a request yet.
 //!
-//! A plain limit would let idle connections lock out nodes and health checks. In a full lobby, a new connection evicts
+//! A plain limit would let idle connections lock out nodes and health checks. At the limit, a new connection evicts
 //! the oldest one instead, so a client that speaks at once always gets through.
 //!
 //! On the gRPC port, only calls to Klamm's own services count as requests.
@@ -16,28 +16,28 @@ use tokio::time::{Instant, sleep_until};
 const GRACE: Duration = Duration::from_millis(10);
 
 /// Belongs to the accept loop of one port.
-pub struct Lobby {
-    seats: usize,
+pub struct PendingConnections {
+    capacity: usize,
     /// Oldest first. Dropping a receiver evicts its connection.
     waiting: VecDeque<(Instant, oneshot::Receiver<()>)>,
 }
 
-/// A connection's place in the lobby. The connection drops the seat when it has sent a request, or when it closes.
+/// A connection's place among the pending ones. The connection drops the permit when it has sent a request, or when it closes.
 #[derive(Debug)]
-pub struct Seat {
+pub struct PendingPermit {
     eviction: oneshot::Sender<()>,
 }
 
-impl Lobby {
-    pub fn new(seats: usize) -> Lobby {
-        Lobby {
-            seats: seats.max(1),
+impl PendingConnections {
+    pub fn new(capacity: usize) -> PendingConnections {
+        PendingConnections {
+            capacity: capacity.max(1),
             waiting: VecDeque::new(),
         }
     }
 
-    /// Seats a connection that has just been accepted. Never waits for an evicted connection, whose thread may hang.
-    pub async fn enter(&mut self) -> Seat {
+    /// Adds a connection that has just been accepted. Never waits for an evicted connection, whose thread may hang.
+    pub async fn enter(&mut self) -> PendingPermit {
         if self.is_full() {
             sleep_until(self.waiting[0].0 + GRACE).await;
         }
@@ -47,17 +47,17 @@ impl Lobby {
         }
         let (eviction, receiver) = oneshot::channel();
         self.waiting.push_back((Instant::now(), receiver));
-        Seat { eviction }
+        PendingPermit { eviction }
     }
 
     fn is_full(&mut self) -> bool {
         self.waiting
-            .retain_mut(|(_, seat)| seat.try_recv() == Err(TryRecvError::Empty));
-        self.waiting.len() >= self.seats
+            .retain_mut(|(_, pending_permit)| pending_permit.try_recv() == Err(TryRecvError::Empty));
+        self.waiting.len() >= self.capacity
     }
 }
 
-impl Seat {
+impl PendingPermit {
     pub fn poll_evicted(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.eviction.poll_closed(cx)
     }
@@ -77,18 +77,19 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_full_lobby_evicts_only_its_oldest_connection() {
-        let idle =
-            |mut seat: Seat| tokio::spawn(async move { seat.unless_evicted(std::future::pending::<()>()).await });
-        let mut lobby = Lobby::new(2);
+    async fn only_the_oldest_pending_connection_is_evicted() {
+        let idle = |mut pending_permit: PendingPermit| {
+            tokio::spawn(async move { pending_permit.unless_evicted(std::future::pending::<()>()).await })
+        };
+        let mut pending = PendingConnections::new(2);
         let began = Instant::now();
-        let oldest = idle(lobby.enter().await);
+        let oldest = idle(pending.enter().await);
         for _ in 0..5 {
-            drop(lobby.enter().await);
+            drop(pending.enter().await);
         }
-        let second = idle(lobby.enter().await);
+        let second = idle(pending.enter().await);
         assert_eq!(began.elapsed(), Duration::ZERO);
-        let _third = lobby.enter().await;
+        let _third = pending.enter().await;
         assert!(began.elapsed() >= GRACE && oldest.is_finished() && !second.is_finished());
     }
 }

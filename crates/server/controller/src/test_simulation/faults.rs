@@ -19,7 +19,7 @@ const ANSWER_MS: u64 = 10;
 
 /// The faults that are active, and what has happened so far.
 #[derive(Default)]
-pub struct Weather {
+pub struct ActiveFaults {
     /// When dead processes are started again.
     returning: BTreeMap<NodeId, u64>,
     /// The situations that are waited for, and until when.
@@ -48,7 +48,7 @@ impl World {
     /// Starts a node for the first time after the quorum has worked for a while.
     pub fn start_later(&mut self, id: NodeId) {
         self.sim.crash(name(id));
-        self.weather.returning.insert(id, 1_000 + below(6_000));
+        self.faults.returning.insert(id, 1_000 + below(6_000));
     }
 
     pub fn begin(&mut self, planned: &Planned) {
@@ -58,82 +58,82 @@ impl World {
         match &planned.fault {
             Fault::Crash(id) => self.crash(*id, planned.for_ms, Loss::Some),
             // Changes of voters are rare.
-            Fault::Ambush(Ambush::VoterChange) => self.weather.ambushes.push((Ambush::VoterChange, until + 3_000)),
-            Fault::Ambush(ambush) => self.weather.ambushes.push((*ambush, until)),
+            Fault::Ambush(Ambush::VoterChange) => self.faults.ambushes.push((Ambush::VoterChange, until + 3_000)),
+            Fault::Ambush(ambush) => self.faults.ambushes.push((*ambush, until)),
             Fault::SlowDisk(id) => self.slow_down(*id, until),
             Fault::PowerLoss => {
                 for id in self.nodes.keys().copied().collect::<Vec<_>>() {
                     self.slow_down(id, until);
                 }
-                self.weather.power_lost_at = Some(self.at_ms + 50 + below(400));
+                self.faults.power_lost_at = Some(self.at_ms + 50 + below(400));
             }
             Fault::LoseStore(id) => {
                 self.crash(*id, planned.for_ms, Loss::All);
                 super::wipe(&self.nodes[id].folder);
-                self.weather.replaced.insert(*id);
-                self.weather.stores_lost += 1;
+                self.faults.replaced.insert(*id);
+                self.faults.stores_lost += 1;
             }
-            Fault::RestoreCopy(id) => self.weather.restoring = Some((*id, until + 3_000)),
+            Fault::RestoreCopy(id) => self.faults.restoring = Some((*id, until + 3_000)),
             Fault::Depose => {
                 if let Some(leader) = self.leader() {
                     self.links.depose(&mut self.sim, leader);
                 }
-                self.weather.network_until = Some(until);
+                self.faults.network_until = Some(until);
             }
             fault => {
                 self.links.trouble(&mut self.sim, fault);
-                self.weather.network_until = Some(until);
+                self.faults.network_until = Some(until);
             }
         }
     }
 
     /// Does what is due after a tick.
-    pub fn change_weather(&mut self) {
+    pub fn advance_faults(&mut self) {
         let now = self.at_ms;
-        self.weather.ambushes.retain(|(_, until)| *until > now);
+        self.faults.ambushes.retain(|(_, until)| *until > now);
         self.spring();
-        if self.weather.power_lost_at.take_if(|at| *at <= now).is_some() {
+        if self.faults.power_lost_at.take_if(|at| *at <= now).is_some() {
             for id in self.nodes.keys().copied().collect::<Vec<_>>() {
                 self.crash(id, 5 + below(200), Loss::All);
             }
         }
-        if let Some((elected, _)) = self.weather.elected.take_if(|(_, at)| *at <= now) {
+        if let Some((elected, _)) = self.faults.elected.take_if(|(_, at)| *at <= now) {
             self.cut_off(elected);
         }
         self.restore();
-        let due = self.weather.returning.extract_if(.., |_, at| *at <= now);
+        let due = self.faults.returning.extract_if(.., |_, at| *at <= now);
         for (id, _) in due {
             self.timeline.say(format!("{id} starts again"));
             self.sim.bounce(name(id));
         }
-        for (id, _) in self.weather.slow.extract_if(.., |_, until| *until <= now) {
+        for (id, _) in self.faults.slow.extract_if(.., |_, until| *until <= now) {
             model(&self.nodes[&id]).set_slowness(Duration::ZERO);
         }
-        if self.weather.network_until.is_some_and(|until| until <= now) {
+        if self.faults.network_until.is_some_and(|until| until <= now) {
             self.heal_network();
         }
     }
 
     /// Ends all faults.
     pub fn heal(&mut self) {
-        let weather = &mut self.weather;
-        weather.ambushes.clear();
-        (weather.power_lost_at, weather.elected, weather.restoring) = (None, None, None);
-        for until in weather.slow.values_mut().chain(weather.returning.values_mut()) {
+        let faults = &mut self.faults;
+        faults.ambushes.clear();
+        (faults.power_lost_at, faults.elected, faults.restoring) = (None, None, None);
+        for until in faults.slow.values_mut().chain(faults.returning.values_mut()) {
             *until = self.at_ms;
         }
         self.heal_network();
     }
 
     fn heal_network(&mut self) {
-        self.weather.network_until = None;
+        self.faults.network_until = None;
         self.links.heal(&mut self.sim);
         self.timeline.say("the network is whole");
     }
 
     fn slow_down(&mut self, id: NodeId, until: u64) {
         model(&self.nodes[&id]).set_slowness(Duration::from_millis(20 + below(400)));
-        self.weather.slow.insert(id, until);
+        self.faults.slow.insert(id, until);
     }
 
     pub fn leader(&self) -> Option<NodeId> {
@@ -147,16 +147,16 @@ impl World {
 
     /// Kills the victim of the first ambush whose situation has occurred.
     fn spring(&mut self) {
-        let sprung = self.weather.ambushes.iter().enumerate().find_map(|(at, (ambush, _))| {
+        let sprung = self.faults.ambushes.iter().enumerate().find_map(|(at, (ambush, _))| {
             let victim = self.victim(*ambush)?;
             Some((at, *ambush, victim))
         });
         let Some((at, ambush, victim)) = sprung else { return };
-        self.weather.ambushes.remove(at);
-        self.weather.changes_interrupted += u64::from(ambush == Ambush::VoterChange);
+        self.faults.ambushes.remove(at);
+        self.faults.changes_interrupted += u64::from(ambush == Ambush::VoterChange);
         if ambush == Ambush::Vote {
             let vote = model(&self.nodes[&victim]).vote();
-            self.weather.elected = vote.map(|vote| (vote.leader_id.node_id, self.at_ms + ANSWER_MS));
+            self.faults.elected = vote.map(|vote| (vote.leader_id.node_id, self.at_ms + ANSWER_MS));
             self.crash(victim, 5 + below(80), Loss::All);
         } else {
             self.crash(victim, 5 + below(80), Loss::Some);
@@ -164,7 +164,7 @@ impl World {
     }
 
     fn victim(&self, ambush: Ambush) -> Option<NodeId> {
-        let alive = |id: &NodeId| !self.weather.returning.contains_key(id);
+        let alive = |id: &NodeId| !self.faults.returning.contains_key(id);
         let has_unflushed = |id: &NodeId| alive(id) && model(&self.nodes[id]).unflushed() > 0;
         match ambush {
             Ambush::Unflushed(id) => Some(id).filter(has_unflushed),
@@ -198,11 +198,11 @@ impl World {
         self.heal_network();
         self.links.isolate(&mut self.sim, id);
         self.timeline.say(format!("{id} is cut off"));
-        self.weather.network_until = Some(self.at_ms + 500 + below(2_000));
+        self.faults.network_until = Some(self.at_ms + 500 + below(2_000));
     }
 
     pub fn crash(&mut self, id: NodeId, for_ms: u64, loss: Loss) {
-        if self.weather.returning.contains_key(&id) {
+        if self.faults.returning.contains_key(&id) {
             return;
         }
         self.sim.crash(name(id));
@@ -211,22 +211,22 @@ impl World {
         setup.observed.borrow_mut().controller = None;
         let (unflushed, lost) = super::crash(&setup.folder, loss);
         if life > 0 {
-            let copies = &mut self.weather.copies;
+            let copies = &mut self.faults.copies;
             copies.entry(id).or_insert_with(|| (life, super::copy(&setup.folder)));
         }
-        self.weather.crashes += 1;
-        self.weather.crashes_with_loss += u64::from(lost > 0);
+        self.faults.crashes += 1;
+        self.faults.crashes_with_loss += u64::from(lost > 0);
         self.timeline
             .say(format!("{id} dies; of {unflushed} unflushed batches {lost} are lost"));
-        self.weather.returning.insert(id, self.at_ms + for_ms.max(1));
+        self.faults.returning.insert(id, self.at_ms + for_ms.max(1));
     }
 
     /// Replaces a disk by an old copy of it, once every other node has the age of a later process on its disk. Before
     /// that, a second fault could hide that the copy is old.
     fn restore(&mut self) {
-        self.weather.restoring.take_if(|(_, until)| *until <= self.at_ms);
-        let Some((id, _)) = self.weather.restoring else { return };
-        let Some((life, _)) = self.weather.copies.get(&id) else {
+        self.faults.restoring.take_if(|(_, until)| *until <= self.at_ms);
+        let Some((id, _)) = self.faults.restoring else { return };
+        let Some((life, _)) = self.faults.copies.get(&id) else {
             return;
         };
         let setup = &self.nodes[&id];
@@ -244,12 +244,12 @@ impl World {
         if !self.nodes.iter().all(told) {
             return;
         }
-        self.weather.restoring = None;
+        self.faults.restoring = None;
         self.crash(id, 5 + below(300), Loss::All);
-        if let Some((_, copy)) = self.weather.copies.remove(&id) {
+        if let Some((_, copy)) = self.faults.copies.remove(&id) {
             super::restore(&self.nodes[&id].folder, copy);
-            self.weather.replaced.insert(id);
-            self.weather.copies_restored += 1;
+            self.faults.replaced.insert(id);
+            self.faults.copies_restored += 1;
             self.timeline.say(format!("the disk of {id} is an old copy of itself"));
         }
     }
