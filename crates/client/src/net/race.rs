@@ -85,8 +85,8 @@ where
 pub(crate) const BROKER_HEDGE_DELAY: Duration = Duration::from_millis(150);
 
 /// Sends a request that any broker can answer to the candidates in order, and waits for each of them as long as
-/// `hedge_delay`. Returns the first success, or the last failure if all fail, or `None` if there are no candidates. That one
-/// refuses this client is told rather than that another is down.
+/// `hedge_delay`. Returns the first success, or the last failure if all fail, or `None` if there are no candidates.
+/// That one refuses this client is told rather than that another is down.
 pub(crate) async fn ask_in_turn<T, F>(
     candidates: Vec<HostPort>,
     hedge_delay: Duration,

@@ -1,9 +1,9 @@
 //! Decides how and when the logs of one worker become durable.
 //!
-//! A *flush* is requested by a replica, which waits for the result. Small flushes share one *group commit* of the journal, and
-//! large flushes sync their segments. One group commit is written at a time, so a slow disk makes group commits larger instead of
-//! more numerous. A *background sync* later writes journalled batches to their segments, so that the journal can reuse
-//! its space.
+//! A *flush* is requested by a replica, which waits for the result. Small flushes share one *group commit* of the
+//! journal, and large flushes sync their segments. One group commit is written at a time, so a slow disk makes group
+//! commits larger instead of more numerous. A *background sync* later writes journalled batches to their segments, so
+//! that the journal can reuse its space.
 
 #[cfg(test)]
 mod syncs_test;
@@ -24,8 +24,8 @@ pub struct Limits {
     pub group_commit_bytes_max: usize,
     /// A log with more unsynced bytes is synced at once, because a large sync delays all other I/O on the disk.
     pub unsynced_bytes_max: u64,
-    /// The interval between background syncs while group commits are being written. A file system such as ext4 blocks appends
-    /// while it commits, and frequent commits are short.
+    /// The interval between background syncs while group commits are being written. A file system such as ext4 blocks
+    /// appends while it commits, and frequent commits are short.
     pub sync_interval: Duration,
 }
 
@@ -93,7 +93,8 @@ pub enum Effect {
     Complete(FlushOrder),
     /// Sync the segments, and then tell the replica.
     Flush(FlushOrder),
-    /// Write the batches of [`Scheduler::group_commit`] to the journal. One of the three group commit events MUST follow.
+    /// Write the batches of [`Scheduler::group_commit`] to the journal. One of the three group commit events MUST
+    /// follow.
     WriteGroupCommit,
     /// Sync the segments in the background. `SyncEnded` MUST follow.
     Sync(TopicPartition),

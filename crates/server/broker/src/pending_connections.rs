@@ -22,7 +22,8 @@ pub struct PendingConnections {
     waiting: VecDeque<(Instant, oneshot::Receiver<()>)>,
 }
 
-/// A connection's place among the pending ones. The connection drops the permit when it has sent a request, or when it closes.
+/// A connection's place among the pending ones. The connection drops the permit when it has sent a request, or when it
+/// closes.
 #[derive(Debug)]
 pub struct PendingPermit {
     eviction: oneshot::Sender<()>,

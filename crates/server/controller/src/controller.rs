@@ -77,8 +77,8 @@ impl Controller {
         self.node.feed.image()
     }
 
-    /// The metadata up to a committed entry, if this node has applied exactly that much. Waits up to `wait_max` if only that
-    /// entry is missing.
+    /// The metadata up to a committed entry, if this node has applied exactly that much. Waits up to `wait_max` if only
+    /// that entry is missing.
     pub async fn image_at(&self, index: u64, term: u64, wait_max: Duration) -> Option<Image> {
         if !wait_max.is_zero() {
             let mut applied = self.node.feed.watch();

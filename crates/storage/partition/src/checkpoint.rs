@@ -3,9 +3,9 @@
 //! * recovery points: everything below them was flushed; recovery may truncate only above them.
 //! * high watermarks, as lower bounds, and log starts.
 //!
-//! One thread writes them every few seconds. When a log is truncated, its offsets must be lowered on disk before anything new
-//! is appended, because other records may get the same offsets later. The workers decide which offsets are right, not
-//! this code.
+//! One thread writes them every few seconds. When a log is truncated, its offsets must be lowered on disk before
+//! anything new is appended, because other records may get the same offsets later. The workers decide which offsets are
+//! right, not this code.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -221,8 +221,9 @@ mod tests {
         assert_eq!((open().get(at(1)), open().get(at(2))), (None, Some(offsets(5, 5, 0))));
     }
 
-    /// Found by simulation: after an election with data loss a log was truncated, but its higher high watermark was kept. The
-    /// next start trusted it when other records had these offsets, and a reader was sent into the middle of a batch.
+    /// Found by simulation: after an election with data loss a log was truncated, but its higher high watermark was
+    /// kept. The next start trusted it when other records had these offsets, and a reader was sent into the middle of a
+    /// batch.
     #[test]
     fn no_checkpoint_lies_above_a_log_that_was_truncated() {
         let temporary = tempfile::tempdir().unwrap();

@@ -14,8 +14,8 @@ pub struct CheckpointOffsets {
 }
 
 impl CheckpointOffsets {
-    /// The offsets of a running replica. `None` if its log has failed: what the disk holds is then uncertain, for example
-    /// after a truncation that failed, so the older offsets must stay.
+    /// The offsets of a running replica. `None` if its log has failed: what the disk holds is then uncertain, for
+    /// example after a truncation that failed, so the older offsets must stay.
     pub fn of(replica: &Replica, log: &Log) -> Option<CheckpointOffsets> {
         log.failure().is_none().then(|| CheckpointOffsets {
             recovery_point: log.flushed_offset(),
@@ -24,8 +24,8 @@ impl CheckpointOffsets {
         })
     }
 
-    /// The offsets for a log that recovery found to end at `end`. The recovery point stays: if it lies above the end, the
-    /// log is damaged, and the next start must detect that too.
+    /// The offsets for a log that recovery found to end at `end`. The recovery point stays: if it lies above the end,
+    /// the log is damaged, and the next start must detect that too.
     pub fn found(self, end: Offset) -> CheckpointOffsets {
         CheckpointOffsets {
             high_watermark: self.high_watermark.min(end),

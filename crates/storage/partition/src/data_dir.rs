@@ -179,7 +179,7 @@ impl DataDir {
         self.locations.lock().get(&id).cloned()
     }
 
-    /// Closes a log cleanly, and returns its recovery point. The next write of the checkpoints stores its checkpoint offsets.
+    /// Closes a log cleanly, and returns its recovery point. The next write of the checkpoints stores the log's offsets.
     pub fn close(&self, partition: &NamedPartition, replica: &Replica, log: Log) -> Result<Offset, ChangeError> {
         let checkpoint = CheckpointOffsets::of(replica, &log);
         let recovery_point = crate::write::close(log, &partition.name, replica.producers())?;

@@ -40,14 +40,15 @@ pub enum TruncationError {
 }
 
 impl TruncationError {
-    /// Whether the log is unchanged, and the same truncation should be tried again later: space or descriptors are short.
+    /// Whether the log is unchanged, and the same truncation should be tried again later: space or descriptors are
+    /// short.
     pub fn is_postponed(&self) -> bool {
         matches!(self, TruncationError::SetAside(error) if error.is_full() || error.is_shortage())
     }
 }
 
-/// Truncates the log, and returns the events for its core. `lower` lowers the partition's checkpoint offsets to an offset, durably; it is
-/// called before the truncation, because other records may get the same offsets later.
+/// Truncates the log, and returns the events for its core. `lower` lowers the partition's checkpoints to an offset,
+/// durably; it is called before the truncation, because other records may get the same offsets later.
 pub fn truncate(
     log: &mut Log,
     name: &str,

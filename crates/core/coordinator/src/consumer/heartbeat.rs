@@ -426,13 +426,8 @@ fn owns_other(owned: Option<&PartitionsByTopic>, assigned: &AssignedPartitions) 
 
 fn interval_ms(draft: &Draft<'_>, members: usize, is_stable: bool, moved: Moment) -> i32 {
     let (settings, since) = (draft.settings, draft.at.moment.since(moved));
-    let interval = paced_interval(
-        settings,
-        settings.consumer_heartbeat_interval,
-        members,
-        is_stable,
-        since,
-    );
+    let longest = settings.consumer_heartbeat_interval;
+    let interval = paced_interval(settings, longest, members, is_stable, since);
     i32::try_from(interval.as_millis()).unwrap_or(i32::MAX)
 }
 

@@ -69,8 +69,8 @@ impl Staged {
     /// Whether the marker ends the producer's newest transaction, as far as this shard knows.
     pub fn check_marker(&self, marker: &Marker, transaction_version: TransactionVersion) -> Result<(), ErrorCode> {
         let writer = self.writers.get(&marker.producer.id);
-        // In transaction version 2, a marker has a higher epoch than its transaction. With the same epoch it is a repeated
-        // one of the transaction before.
+        // In transaction version 2, a marker has a higher epoch than its transaction. With the same epoch it is a
+        // repeated one of the transaction before.
         let is_late = |writer: &Writer| !writer.groups.is_empty() && writer.epoch == marker.producer.epoch;
         if transaction_version == TransactionVersion::V2 && writer.is_some_and(is_late) {
             return Err(ErrorCode::InvalidProducerEpoch);

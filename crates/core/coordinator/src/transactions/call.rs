@@ -77,7 +77,7 @@ pub struct End {
     pub id: String,
     pub producer: Producer,
     pub outcome: Outcome,
-    /// From version 5 on transaction version 2.
+    /// Request version 5 and later mean transaction version 2.
     pub version: i16,
     /// The client's connection to this broker, if the request came over one. A newer connection has a higher number.
     pub connection: Option<u64>,

@@ -1,4 +1,4 @@
-//! EndTxn, in both versions.
+//! EndTxn, in both transaction versions.
 //!
 //! A repeated call is recognised by what it names. In transaction version 1 the state tells: the same outcome is
 //! answered again, the other one refused. In the second the first call has raised the epoch, so a repetition names the

@@ -124,7 +124,8 @@ impl Peer {
     }
 }
 
-/// How many samples the lag time is divided into. A follower is found late by up to one sample too late, never too early.
+/// How many samples the lag time is divided into. A follower is found late by up to one sample too late, never too
+/// early.
 const SAMPLES: u32 = 20;
 
 /// A large batch, or a stall of all replicas at once, may take this many times `replica.lag.time.max.ms`. With

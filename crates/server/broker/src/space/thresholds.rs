@@ -36,8 +36,8 @@ pub struct Thresholds {
 }
 
 impl Thresholds {
-    /// The thresholds for a disk of this size: at most a fifth, a tenth and a twentieth of it, so that small disks can be
-    /// used at all.
+    /// The thresholds for a disk of this size: at most a fifth, a tenth and a twentieth of it, so that small disks can
+    /// be used at all.
     pub fn on(self, capacity: u64) -> Thresholds {
         Thresholds {
             low: self.low.min(capacity / 5),
@@ -46,8 +46,8 @@ impl Thresholds {
         }
     }
 
-    /// The space that a compaction run may fill with new files: three quarters of the way to the next threshold that refuses
-    /// writes. The last quarter is left to producers.
+    /// The space that a compaction run may fill with new files: three quarters of the way to the next threshold that
+    /// refuses writes. The last quarter is left to producers.
     pub fn for_compaction(self, available: u64) -> u64 {
         let next = if available >= self.full {
             self.full
@@ -62,8 +62,8 @@ impl Thresholds {
         end_of(self.low).saturating_sub(available)
     }
 
-    /// The level for this much free space. A level ends only an eighth above its threshold, so that it does not change with
-    /// every segment.
+    /// The level for this much free space. A level ends only an eighth above its threshold, so that it does not change
+    /// with every segment.
     pub fn level(self, before: Level, available: u64) -> Level {
         let below = |level: Level, threshold: u64| {
             let end = if before >= level { end_of(threshold) } else { threshold };

@@ -1,8 +1,8 @@
 //! Transactions, as producers use them: InitProducerId (22) with a transactional id, AddPartitionsToTxn (24),
 //! AddOffsetsToTxn (25) and EndTxn (26).
 //!
-//! Producers of transaction version 1 add partitions themselves. For those of version 2, the leaders of the partitions do
-//! it.
+//! Producers of transaction version 1 add partitions themselves. For those of version 2, the leaders of the partitions
+//! do it.
 
 use std::collections::BTreeMap;
 

@@ -3,15 +3,16 @@
 //! ```text
 //!   file:   header block │ half 0: group commits │ half 1: group commits
 //!   header: "KLAMMJNL" version:u32 half_bytes:u64 life:u32 void_below:u32 salt:u32 crc:u32
-//!   group commit:  "KJR2" crc:u32 number:u64 size:u32 parts:u32, then each part
+//!   commit: "KJR2" crc:u32 number:u64 size:u32 parts:u32, then each part
 //!   part:   topic:16 partition:i32 size:u32 before:i32 batches
 //! ```
 //! `before` is the leader epoch of the batch that the log had before these. Two logs with the same epoch at the same offset
-//! are the same up to there, so it tells whether batches belong to what a log still has. Group commits of earlier versions
+//! are the same up to there, so it tells whether batches belong to what a log still has. Group commits of earlier
+//! versions
 //! ("KJRN") lack it.
 //!
-//! Everything begins at a multiple of [`BLOCK`]. A checksum covers what follows it in a group commit, up to `size`. It is mixed
-//! with the file's salt, so that bytes of a producer never pass for a group commit.
+//! Everything begins at a multiple of [`BLOCK`]. A checksum covers what follows it in a group commit, up to `size`. It
+//! is mixed with the file's salt, so that bytes of a producer never pass for a group commit.
 
 use klamm_record::crc32c;
 use klamm_types::{LeaderEpoch, PartitionId, TopicId, TopicPartition};

@@ -1,19 +1,19 @@
 //! The journal: makes small batches of many partitions durable with one write.
 //!
 //! Syncing a segment costs the device the same for a kilobyte as for a megabyte. So a worker collects what its
-//! partitions have written to their segments and not flushed, and writes it once more, as one *group commit*, to a file whose
-//! space and place on the disk never change. What is in the journal counts as flushed. The segments are synced later,
-//! before the journal needs the space again.
+//! partitions have written to their segments and not flushed, and writes it once more, as one *group commit*, to a file
+//! whose space and place on the disk never change. What is in the journal counts as flushed. The segments are synced
+//! later, before the journal needs the space again.
 //!
 //! ```text
-//!   │ half 0: group commits, one after another │ half 1 │      when a half is full, the other one is used:
+//!   │ half 0: group commits, in order   │ half 1 │      when a half is full, the other one is used:
 //!                                     ▲                 by then the segments hold all that it held
-//!                                 next group commit
+//!                             next group commit
 //! ```
 //! After a crash, [`JournalContent`] gives back what the segments have lost. After a clean stop the journal is void.
 //!
-//! [`Journal`] decides where a group commit goes and when the space is free. It writes nothing itself: a [`JournalWrite`] is
-//! given to a [`JournalRing`], or runs on any thread, one at a time.
+//! [`Journal`] decides where a group commit goes and when the space is free. It writes nothing itself: a
+//! [`JournalWrite`] is given to a [`JournalRing`], or runs on any thread, one at a time.
 
 mod format;
 mod log;
@@ -193,8 +193,8 @@ impl Journal {
         }
     }
 
-    /// Gives the group commit a place, and takes its content. `None` if there is no room, because segments are still to be
-    /// synced; the group commit stays as it is. The write before MUST have succeeded, and its buffer be back.
+    /// Gives the group commit a place, and takes its content. `None` if there is no room, because segments are still to
+    /// be synced; the group commit stays as it is. The write before MUST have succeeded, and its buffer be back.
     pub fn place(&mut self, group_commit: &mut GroupCommit) -> Option<JournalWrite> {
         let size = group_commit.encoded_size();
         let padded = size.next_multiple_of(BLOCK);
@@ -321,8 +321,8 @@ impl JournalWrite {
     /// Writes the group commit. It is durable when this returns.
     ///
     /// # Errors
-    /// Nothing of the group commit counts, and the journal takes no further one: after an incomplete group commit, recovery would not
-    /// find those behind it.
+    /// Nothing of the group commit counts, and the journal takes no further one: after an incomplete group commit,
+    /// recovery would not find those behind it.
     pub fn run(self) -> std::io::Result<Spare> {
         let bytes = self.bytes();
         if self.begins_half {

@@ -298,7 +298,8 @@ impl Walk {
         }
     }
 
-    /// The group commit at the current position, if it is whole and its number is at least `number`. Its bytes are in `buffer`.
+    /// The group commit at the current position, if it is whole and its number is at least `number`. Its bytes are in
+    /// `buffer`.
     fn next_from(&mut self, number: u64) -> Option<GroupCommitHeader> {
         let left = self.half_bytes - self.position;
         if left == 0 {
@@ -321,8 +322,9 @@ impl Walk {
         self.shortage = self.shortage.take().or(read.err().filter(is_shortage));
     }
 
-    /// Goes to the next newer group commit behind the place where the walk has ended; false if there is none. If there is one,
-    /// the group commit here was not torn by the crash, but damaged afterwards: group commits are written one after another.
+    /// Goes to the next newer group commit behind the place where the walk has ended; false if there is none. If there
+    /// is one, the group commit here was not torn by the crash, but damaged afterwards: group commits are written one
+    /// after another.
     fn skip_damage(&mut self, number: u64) -> bool {
         // Behind a torn first group commit stand those of the last time that the half was used.
         self.fill(GROUP_COMMIT_HEADER);

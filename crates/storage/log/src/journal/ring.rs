@@ -1,7 +1,8 @@
 //! Writes group commits through io_uring: the system says when a group commit is durable, and no thread waits for it.
 //!
-//! The system reads the group commit's memory until then, so the ring owns it, and waits for the write when it is dropped. If the
-//! process is killed, a write may end after it. Each journal is locked while it is open, and a write keeps the lock.
+//! The system reads the group commit's memory until then, so the ring owns it, and waits for the write when it is
+//! dropped. If the process is killed, a write may end after it. Each journal is locked while it is open, and a write
+//! keeps the lock.
 
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};

@@ -54,8 +54,8 @@ impl Truncations {
     /// Puts the events of a finished job ahead of the commands that have waited for the log.
     ///
     /// # Errors
-    /// The truncation is postponed, and the caller MUST try it again later. The core keeps waiting for the truncation, so the replica
-    /// neither appends nor takes a new role.
+    /// The truncation is postponed, and the caller MUST try it again later. The core keeps waiting for the truncation,
+    /// so the replica neither appends nor takes a new role.
     pub fn finish<C>(
         &mut self,
         name: &str,

@@ -110,7 +110,7 @@ pub(crate) enum Command {
     },
     /// Shows a replica and its log to a function, or drops the function if the log is not open.
     Visit(TopicPartition, Visitor),
-    /// Advance recovery points, and hand checkpoint offsets to the checkpoint files.
+    /// Advance recovery points, and hand the offsets to the checkpoint files.
     Checkpoint {
         applying: Applying,
     },

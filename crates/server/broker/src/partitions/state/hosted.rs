@@ -222,7 +222,7 @@ impl Hosted {
         }
     }
 
-    /// The partition's checkpoint offsets for the checkpoint files; `None` if the older ones must stay.
+    /// The partition's offsets for the checkpoint files; `None` if the older ones must stay.
     pub fn checkpoint(&self, log: &Log) -> Option<CheckpointOffsets> {
         CheckpointOffsets::of(&self.replica, log)
     }

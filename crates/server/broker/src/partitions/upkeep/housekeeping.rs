@@ -123,7 +123,8 @@ fn look_at_the_room(shared: &Shared, directory: &Directory, watch: &mut Watch, d
     }
 }
 
-/// Asks every worker of the directory for the checkpoint offsets of the partitions it has written to, and waits at most `CHECKPOINTS_WAIT_MAX` for them.
+/// Asks every worker of the directory for the checkpoint offsets of the partitions it has written to, and waits at most
+/// `CHECKPOINTS_WAIT_MAX` for them.
 fn gather_checkpoints(shared: &Shared, directory: &Directory) {
     let (guard, done) = applying_for_thread();
     shared

@@ -8,7 +8,7 @@ use crate::partitions::state::command::Applying;
 use crate::partitions::state::hosted::Slot;
 
 impl Worker {
-    /// Hands the partitions' checkpoint offsets to the checkpoints, and has the cores flush the rest so that recovery points
+    /// Hands the partitions' offsets to the checkpoints, and has the cores flush the rest so that recovery points
     /// advance. Partitions that were not touched since the last call will close their files.
     pub(super) fn checkpoint(&mut self, _applying: Applying) {
         self.producers.sweep(&mut self.slots, &self.ctx);

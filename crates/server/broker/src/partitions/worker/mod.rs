@@ -1,9 +1,9 @@
 //! A worker: a task of one data directory, and the partitions it owns. Nothing else touches them.
 //!
 //! The loop takes all queued commands, hands each to its partition, and performs the effects at once. It starts the
-//! flushes of an iteration together, so that one flush covers everything that the iteration wrote. Then the other tasks of the
-//! thread have their turn: they send what the iteration has produced, and read what has arrived. The worker sleeps until a
-//! command arrives or the deadline of a core or a fetch passes; an idle partition costs nothing.
+//! flushes of an iteration together, so that one flush covers everything that the iteration wrote. Then the other tasks
+//! of the thread have their turn: they send what the iteration has produced, and read what has arrived. The worker
+//! sleeps until a command arrives or the deadline of a core or a fetch passes; an idle partition costs nothing.
 
 mod backlog;
 mod checkpoint;
