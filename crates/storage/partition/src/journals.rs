@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use klamm_log::disk::remove_if_present;
 use klamm_log::{DiskError, Journal, JournalContent};
+use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{TopicPartition, chain};
 
 use crate::data_dir::DataDir;
@@ -106,6 +107,9 @@ impl OldJournals {
 
     /// Whether a log has batches in a journal that cannot be resumed. A damaged journal may have batches of any log.
     pub fn needs_sync(&self, partition: TopicPartition) -> bool {
+        if is_planted(Bug::VoidJournalBeforeSync) {
+            return self.is_damaged();
+        }
         let mut journals = self.files.values().flatten();
         self.is_damaged() || journals.any(|old| old.content.has(partition) && !old.can_resume)
     }

@@ -97,6 +97,9 @@ struct Arguments {
     /// Turn frequent corruption of logs on or off. By default, one seed in ten has it.
     #[arg(long, value_enum)]
     corruption: Option<Switch>,
+    /// Turn several data threads and journals per broker on or off. By default, one seed in three has them.
+    #[arg(long, value_enum)]
+    data_threads: Option<Switch>,
     /// Run only this seed, and print its whole timeline.
     #[arg(long)]
     seed: Option<u64>,
@@ -141,6 +144,7 @@ impl Arguments {
             disks: self.disks,
             passing_faults: self.passing_faults,
             corruption: self.corruption,
+            threads: self.data_threads,
             #[cfg(debug_assertions)]
             bug: self.bug()?,
         })
@@ -176,6 +180,7 @@ impl Arguments {
             ("disks", self.disks),
             ("passing-faults", self.passing_faults),
             ("corruption", self.corruption),
+            ("data-threads", self.data_threads),
         ] {
             match switch {
                 Some(Switch::On) => steps += &format!(" --{name} on"),

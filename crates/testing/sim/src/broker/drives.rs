@@ -28,7 +28,8 @@ pub struct Drive {
 #[derive(Debug)]
 pub struct Directory {
     pub data: Arc<DataDir>,
-    pub flusher: Flusher,
+    /// By data thread.
+    pub flushers: Vec<Flusher>,
 }
 
 impl Drive {
@@ -41,10 +42,10 @@ impl Drive {
         }
     }
 
-    pub fn open(&self) -> Result<Directory, DiskError> {
+    pub fn open(&self, threads: usize) -> Result<Directory, DiskError> {
         Ok(Directory {
             data: Arc::new(DataDir::open(Arc::new(self.disk.clone()), Path::new("/"))?),
-            flusher: Flusher::new(flushes::LIMITS),
+            flushers: (0..threads).map(|_| Flusher::new(flushes::LIMITS)).collect(),
         })
     }
 }

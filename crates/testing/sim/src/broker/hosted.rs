@@ -18,6 +18,7 @@ use klamm_types::{BrokerEpoch, Incarnation, LeaderEpoch, Moment, NodeId, Offset,
 use super::coordinating::Coordinating;
 use super::drives::Directory;
 use super::fetching::Fetcher;
+use super::flushes::Threads;
 use super::moving::Moving;
 use super::worker::Command;
 use crate::mirror::Copying;
@@ -88,6 +89,7 @@ pub struct Host {
     pub drift: i64,
     /// Judges whether the worker that performs all writes is stuck.
     pub judge: Judge,
+    pub threads: Threads,
     /// The directories that are online, by the number of their disk.
     pub directories: BTreeMap<usize, Directory>,
     /// The logs that the next registration reports, each with its disk.

@@ -83,14 +83,14 @@ impl World {
     pub fn create_first_replicas(&self, broker: usize) -> Result<(), Box<dyn Error>> {
         for partition in self.assigned_to(broker) {
             let drive = self.brokers[broker].assigned_drive(&self.controller, partition);
-            let data = self.brokers[broker].drives[drive.unwrap_or(0)].open()?.data;
+            let data = self.brokers[broker].drives[drive.unwrap_or(0)].open(0)?.data;
             let named = self.controller.partition(partition).named();
             data.create(&named, self.log_config(partition), self.wall(broker))?;
         }
         Ok(())
     }
 
-    /// Opens the logs and the journal of one directory of a starting process.
+    /// Opens the logs and the journals of one directory of a starting process.
     pub(super) fn recover(
         &mut self,
         (broker, drive): (usize, usize),
@@ -103,9 +103,10 @@ impl World {
         if self.plan.setup.cold_reads {
             self.brokers[broker].drives[drive].disk.set_page_cache(PageCache::Cold);
         }
+        let threads = process.host.threads;
         let layout = JournalLayout {
-            count: usize::from(self.plan.setup.journal),
-            owner: &|_| 0,
+            count: threads.journals,
+            owner: &|id| threads.owner(id),
         };
         let recovery = Recovery::begin(Arc::clone(&data), last_stop, &layout)?;
         let scan = recovery.scan()?;
@@ -328,8 +329,8 @@ impl World {
             here.host.fetches.wake_all(&mut here.own.replica);
             here.host.waiting.remove(&partition);
         }
-        if let Some(directory) = process.host.directories.get_mut(&drive) {
-            directory.flusher.forget(named.id);
+        if let Some(flusher) = process.host.flusher_of(drive, named.id) {
+            flusher.forget(named.id);
         }
         process.host.throttles.forget(named.id);
         process.host.unopened.remove(&partition);

@@ -74,9 +74,14 @@ impl World {
         };
         let random = self.random();
         let broker = &self.brokers[index];
+        let threads = self.threads_of(index, broker.life);
+        if last_stop == LastStop::Unclean && broker.life > 1 {
+            let before = self.threads_of(index, broker.life - 1);
+            self.counts.journal_count_changes += u64::from(before.journals != threads.journals);
+        }
         let mut directories = BTreeMap::new();
         for (number, drive) in broker.drives.iter().enumerate().filter(|(_, drive)| !drive.has_failed) {
-            directories.insert(number, drive.open()?);
+            directories.insert(number, drive.open(threads.count)?);
         }
         let working: Vec<_> = broker.working_drives().map(|drive| drive.directory).collect();
         let host = Host {
@@ -90,6 +95,7 @@ impl World {
             drift: broker.drift,
             // The judge starts at time 0, so its first check comes late; it measures from there.
             judge: Judge::new(LOOKS, Moment::default(), 1),
+            threads,
             directories,
             recovered: Vec::new(),
             found: BTreeMap::new(),

@@ -36,6 +36,7 @@ use klamm_types::{BrokerEpoch, Incarnation, NodeId, Offset, Timestamp};
 pub use disks::{ReadProblem, read_batches};
 pub use drives::Drive;
 pub use fetching::{Fetch, RunningFetch};
+pub use flushes::WorkerId;
 pub use hosted::{Asked, Here, Host, Hosted, Process, ReplicaId};
 pub use hosting::Retiring;
 pub use life::End;

@@ -45,8 +45,8 @@ impl World {
             // Files that cannot be removed now are removed at the next start.
             AtProcess::RemoveSegments(job) => drop(job.run(&mut || ())),
             AtProcess::Grant => self.update_throttles(index, &mut process.host, |_, _| {}),
-            AtProcess::StartFlushes(drive) => self.start_flushes((index, drive), &mut process),
-            AtProcess::DiskJob(drive, job) => self.run_disk_job((index, drive), &mut process, *job),
+            AtProcess::StartFlushes(worker) => self.start_flushes(index, worker, &mut process),
+            AtProcess::DiskJob(worker, job) => self.run_disk_job(index, worker, &mut process, *job),
             AtProcess::DriveFailed(drive) => self.take_offline(index, &mut process, drive),
             AtProcess::Move(partition, number, job) => self.finish_move_job(of(partition), &mut process, number, *job),
             AtProcess::DiscardCopy(drive, future) => self.remove_copy(index, &mut process, drive, *future),

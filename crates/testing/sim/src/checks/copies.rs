@@ -113,10 +113,14 @@ impl Checks<'_> {
         copy.set_capacity(None);
         let topic = PartitionMetadata::read(&copy, directory).ok()??.topic_id;
         let partition = self.controller.partition(replica_id.partition).number;
-        let journal = JournalContent::read(&copy, Path::new("/journal.0")).ok()??;
+        let id = TopicPartition { topic, partition };
+        let read = |thread| JournalContent::read(&copy, Path::new(&format!("/journal.{thread}"))).ok()?;
+        let journal = (0..self.plan.setup.threads_max)
+            .filter_map(read)
+            .find(|journal| journal.has(id))?;
         let (config, hint) = (LogConfig::default(), RecoveryHint::default());
         let (mut log, _) = Log::open(Arc::new(copy.clone()), directory, config, hint).ok()?;
-        let restored = journal.restore(TopicPartition { topic, partition }, &mut log, self.true_wall(), &|| ());
+        let restored = journal.restore(id, &mut log, self.true_wall(), &|| ());
         restored.ok().map(|_| copy)
     }
 

@@ -46,6 +46,8 @@ pub struct Options {
     pub passing_faults: Option<Switch>,
     /// The same for frequent corruption.
     pub corruption: Option<Switch>,
+    /// The same for several data threads.
+    pub threads: Option<Switch>,
     /// A known bug to put back into the cores.
     #[cfg(debug_assertions)]
     pub bug: Option<klamm_types::planted::Bug>,
@@ -68,6 +70,7 @@ impl Default for Options {
             disks: None,
             passing_faults: None,
             corruption: None,
+            threads: None,
             #[cfg(debug_assertions)]
             bug: None,
         }
@@ -124,6 +127,7 @@ impl FromStr for Plan {
     /// Ignores lines that start with `#`. A plan lists all its faults.
     fn from_str(text: &str) -> Result<Plan, String> {
         let mut plan = Plan::draw(0, &Options::default());
+        plan.setup.threads_max = 1;
         let mut faults = Vec::new();
         for line in text.lines().map(str::trim) {
             if line.is_empty() || line.starts_with('#') {

@@ -83,6 +83,8 @@ pub struct Setup {
     pub local_retention: RetentionPolicy,
     /// The number of data directories of each broker.
     pub disks: usize,
+    /// At each start, a broker draws up to this many data threads. Above 1, some starts also switch the journals off.
+    pub threads_max: usize,
 }
 
 impl Setup {
@@ -97,6 +99,10 @@ impl Setup {
         }
         if is_on(options.disks, seed ^ 0xd16d_0000, 167) {
             setup.add_disks(&mut Rng::new(seed ^ 0xd21e_0000));
+        }
+        if is_on(options.threads, seed ^ 0x74ea_0000, 333) {
+            setup.threads_max = Rng::new(seed ^ 0x74eb_0000).between(2, 4) as usize;
+            setup.journal = true;
         }
         if !setup.eager_compaction && is_on(options.corruption, seed ^ 0xf11b_0000, 100) {
             setup.corruption = true;
@@ -164,6 +170,7 @@ impl Setup {
             tiered_from_start: false,
             local_retention: RetentionPolicy::default(),
             disks: 1,
+            threads_max: 1,
         };
         setup.groups = setup.groups.max(usize::from(setup.sharing));
         if setup.moves {
@@ -297,6 +304,7 @@ impl Setup {
             ("local-retention-ms", limit(self.local_retention.ms)),
             ("local-retention-bytes", limit(self.local_retention.bytes)),
             ("disks", self.disks.to_string()),
+            ("threads-max", self.threads_max.to_string()),
         ]
     }
 
@@ -341,6 +349,7 @@ impl Setup {
             "local-retention-ms" => self.local_retention.ms = limit()?,
             "local-retention-bytes" => self.local_retention.bytes = limit()?,
             "disks" => self.disks = number()?.max(1) as usize,
+            "threads-max" => self.threads_max = number()?.clamp(1, 64) as usize,
             "disk-losses-max" => self.disk_losses_max = number()? as u32,
             "durability" => {
                 self.durability = match value {

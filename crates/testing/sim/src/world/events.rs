@@ -14,7 +14,7 @@ use klamm_tiering::read::Download;
 use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, LogStartOffset, Moment, Offset};
 
 use super::network::{ConnectionId, Message, Side};
-use crate::broker::{Fetch, MoveJob, ReplicaId, Retiring, RunningFetch};
+use crate::broker::{Fetch, MoveJob, ReplicaId, Retiring, RunningFetch, WorkerId};
 use crate::faults::{Ambush, MoveStep};
 use crate::metadata::{AtController, Registration, Sent};
 use crate::mirror::{AtCopier, MirrorRequest};
@@ -188,9 +188,9 @@ pub enum AtProcess {
     /// The timer of the replication throttles fires.
     Grant,
     /// The worker has handled a group of commands.
-    StartFlushes(usize),
+    StartFlushes(WorkerId),
     /// The disk completes a sync, or a group commit.
-    DiskJob(usize, Box<DiskJob>),
+    DiskJob(WorkerId, Box<DiskJob>),
     /// The process notices that this disk has failed.
     DriveFailed(usize),
     /// A job of a partition's move to another disk has ended. The job has a number.

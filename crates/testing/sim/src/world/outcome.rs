@@ -32,6 +32,8 @@ counts! {
     recopies
     crashes
     lossy_crashes
+    /// Starts after a crash with another number of journals.
+    journal_count_changes
     /// Planned power cuts, and those of them that only killed the process, because the cluster could not have survived
     /// them.
     power_cuts
