@@ -1,6 +1,7 @@
 //! Tests that span several crates, and what tests of several crates share.
 
 pub mod damage;
+pub mod seed;
 pub mod slow_link;
 
 use std::io::Write;

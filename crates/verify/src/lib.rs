@@ -21,6 +21,7 @@ mod monitor;
 mod outage;
 mod queue;
 mod report;
+pub mod threads;
 mod transactions;
 mod workload;
 

@@ -73,6 +73,9 @@ pub struct Args {
     /// from the lines of DIR/node-N/settings.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
+    /// For Klamm's own tests: lets this seed choose the data threads for each start of a node.
+    #[arg(long, hide = true, conflicts_with = "temporary")]
+    thread_seed: Option<u64>,
     /// Run a cluster for a test: on free ports, in a directory that is removed at the end. Prints one line of JSON.
     #[arg(long, conflicts_with = "folder")]
     temporary: bool,

@@ -40,6 +40,8 @@ struct Running {
     cluster: Cluster,
     /// The latest process of each node.
     processes: BTreeMap<i32, Process>,
+    /// How often each node has been started.
+    starts: BTreeMap<i32, u32>,
     held_ports: Vec<OwnedFd>,
     is_stopping: bool,
 }
@@ -72,6 +74,7 @@ impl Nodes {
             held_ports: held.flat_map(hold_ports).collect(),
             cluster,
             processes: BTreeMap::new(),
+            starts: BTreeMap::new(),
             is_stopping: false,
         };
         Ok(Nodes {
@@ -171,7 +174,9 @@ impl Nodes {
             ensure!(earlier.ended().is_some(), "it is already running");
             node.ensure_free()?;
         }
-        let command = self.setup.command(&self.folder, &running.cluster, node)?;
+        let starts = running.starts.entry(node.id).or_default();
+        *starts += 1;
+        let command = self.setup.command(&self.folder, &running.cluster, node, *starts)?;
         let process = Process::spawn(command, node.id, &self.folder, &self.shared)?;
         running.processes.insert(node.id, process.clone());
         Ok(process)

@@ -143,13 +143,9 @@ fn prepare(args: &Args, folder: &Folder) -> Result<Nodes, Failure> {
     };
     storage.write(folder)?;
     if !args.temporary {
-        return Ok(Nodes::new(
-            folder,
-            count,
-            args.port.unwrap_or(DEFAULT_PORT),
-            Setup::new(&args.settings)?,
-        )?
-        .echoing());
+        let mut setup = Setup::new(&args.settings)?;
+        setup.thread_seed = args.thread_seed;
+        return Ok(Nodes::new(folder, count, args.port.unwrap_or(DEFAULT_PORT), setup)?.echoing());
     }
     let protection = Protection {
         tls: args.tls,

@@ -7,6 +7,7 @@ use anyhow::Context;
 use klamm_control::Security;
 use klamm_metadata::config::check_cluster_default;
 use klamm_node::config::{self, ConfigError};
+use klamm_verify::threads::drawn_settings;
 use tokio::process::Command;
 
 use super::layout::{self, Cluster, Folder, Node, Roles};
@@ -40,6 +41,7 @@ pub struct Protection {
 pub struct Setup {
     pub is_temporary: bool,
     pub security: Security,
+    pub thread_seed: Option<u64>,
     /// `KEY=VALUE`, for every node. Later ones win.
     settings: Vec<String>,
     /// Kafka's settings that each node translates, as `KEY=VALUE`.
@@ -62,6 +64,7 @@ impl Default for Setup {
                 password: None,
                 properties_file: None,
             },
+            thread_seed: None,
             settings: DEFAULTS.map(str::to_owned).to_vec(),
             overrides: Vec::new(),
             cluster_defaults: Vec::new(),
@@ -179,12 +182,15 @@ impl Setup {
         Ok(())
     }
 
-    /// The command that runs a node. Creates the node's directories.
-    pub fn command(&self, folder: &Folder, cluster: &Cluster, node: &Node) -> anyhow::Result<Command> {
+    /// The command that runs a node for the `start`th time. Creates the node's directories.
+    pub fn command(&self, folder: &Folder, cluster: &Cluster, node: &Node, start: u32) -> anyhow::Result<Command> {
         let data = folder.data(node.id);
         std::fs::create_dir_all(&data).with_context(|| format!("creating {}", data.display()))?;
         let mut settings = own_settings(&std::fs::canonicalize(&data)?, cluster, node)?;
         settings.extend(Storage::read(folder)?.settings(folder, node.id)?);
+        if let Some(seed) = self.thread_seed {
+            settings.extend(drawn_settings(seed, node.id, start, &self.settings));
+        }
         settings.extend_from_slice(&self.settings);
         for (key, items) in [
             ("cluster_defaults", &self.cluster_defaults),

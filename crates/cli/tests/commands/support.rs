@@ -114,10 +114,9 @@ pub fn samples(http: &str) -> BTreeMap<String, f64> {
 /// Processes for these members, not started yet. The folder exists as long as the second value.
 pub fn fleet(members: Vec<Member>) -> (Fleet, TempDir) {
     let folder = tempfile::tempdir().unwrap();
-    (
-        Fleet::new(Program::Klamm(program().to_owned()), folder.path(), members).unwrap(),
-        folder,
-    )
+    let mut fleet = Fleet::new(Program::Klamm(program().to_owned()), folder.path(), members).unwrap();
+    fleet.vary_threads(klamm_tests::seed::of_this_test());
+    (fleet, folder)
 }
 
 /// A running `klamm dev`, which is stopped on drop.
@@ -146,6 +145,8 @@ impl Dev {
         let folder = folder.to_str().unwrap();
         let settings = settings.iter().flat_map(|setting| ["--set", setting]);
         let mut arguments = vec!["dev", "--port", "0", "--in", folder, "--set", "log_level=warn"];
+        let seed = klamm_tests::seed::of_this_test().to_string();
+        arguments.extend(["--thread-seed", &seed]);
         arguments.extend(settings);
         let errors = tempfile::NamedTempFile::new().unwrap();
         let mut child = start(&arguments, Stdio::piped(), errors.reopen().unwrap().into());

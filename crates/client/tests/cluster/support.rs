@@ -11,9 +11,11 @@ use klamm_client::{Client, ClientConfig, ConsumerConfig, ConsumerRecord, Start};
 pub async fn client() -> Client {
     let bootstrap = match std::env::var("KLAMM_TEST_BOOTSTRAP") {
         Ok(bootstrap) => bootstrap,
-        Err(_) => tokio::task::spawn_blocking(|| IN_PROCESS.get_or_init(start_in_process).clone())
-            .await
-            .unwrap(),
+        Err(_) => {
+            let seed = klamm_tests::seed::of_this_test();
+            let shared = move || IN_PROCESS.get_or_init(|| start_in_process(seed)).clone();
+            tokio::task::spawn_blocking(shared).await.unwrap()
+        }
     };
     let config = ClientConfig {
         api_timeout: Duration::from_secs(20),
@@ -26,14 +28,19 @@ pub async fn client() -> Client {
 static IN_PROCESS: OnceLock<String> = OnceLock::new();
 
 /// Starts three nodes on a runtime of their own: each test's runtime ends with the test.
-fn start_in_process() -> String {
+fn start_in_process(seed: u64) -> String {
+    let threads = (1 + seed % 4).to_string();
     let (tell, told) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         runtime.block_on(async {
             // The process exits without removing the nodes' files, and nextest runs a process for each test.
-            let small_files = [("journal_bytes", "4194304"), ("disk_reserve_bytes", "0")];
-            let cluster = klamm_testkit::Cluster::with_settings(3, &small_files).await;
+            let settings = [
+                ("journal_bytes", "2097152"),
+                ("disk_reserve_bytes", "0"),
+                ("partition_threads", &threads),
+            ];
+            let cluster = klamm_testkit::Cluster::with_settings(3, &settings).await;
             let cluster = cluster.expect("the cluster starts");
             tell.send(cluster.bootstrap().to_owned()).unwrap();
             // The cluster lives as long as the process.

@@ -13,6 +13,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use klamm_verify::threads::drawn_settings;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use tokio::net::TcpStream;
@@ -90,6 +91,7 @@ struct Process {
     grpc: SocketAddr,
     http: SocketAddr,
     child: Option<Child>,
+    starts: u32,
 }
 
 /// Processes on free ports, with their data in one folder. Dropping it kills them.
@@ -99,6 +101,7 @@ pub struct Fleet {
     /// `ID@HOST:PORT,…`: the initial controllers.
     controllers: String,
     processes: BTreeMap<i32, Process>,
+    thread_seed: Option<u64>,
 }
 
 /// A port that is free now, and that no fleet of this process was given lately. Fleets run side by side, and a node may
@@ -130,6 +133,7 @@ impl Fleet {
             folder: folder.to_owned(),
             controllers: String::new(),
             processes: BTreeMap::new(),
+            thread_seed: None,
         };
         fleet.join(members)?;
         let controllers = fleet.processes.values().filter(|one| one.member.roles != Roles::Broker);
@@ -138,6 +142,11 @@ impl Fleet {
             .collect();
         fleet.controllers = voters.join(",");
         Ok(fleet)
+    }
+
+    /// Lets the seed choose the data threads for each start of a node.
+    pub fn vary_threads(&mut self, seed: u64) {
+        self.thread_seed = Some(seed);
     }
 
     /// Adds members without starting them.
@@ -149,6 +158,7 @@ impl Fleet {
                 grpc: free()?,
                 http: free()?,
                 child: None,
+                starts: 0,
                 member,
             };
             self.processes.insert(process.member.id, process);
@@ -168,7 +178,9 @@ impl Fleet {
     pub async fn start(&mut self, ids: &[i32]) -> anyhow::Result<()> {
         for &id in ids {
             let child = self.spawn(id)?;
-            self.process_mut(id)?.child = Some(child);
+            let process = self.process_mut(id)?;
+            process.child = Some(child);
+            process.starts += 1;
         }
         for &id in ids {
             self.ready(id).await?;
@@ -222,7 +234,11 @@ impl Fleet {
             format!("http_bind={}", process.http),
         ];
         let mut line = vec![program.into(), "server".into(), "--end-with-parent".into()];
-        for setting in own.iter().chain(&process.member.settings) {
+        let given = &process.member.settings;
+        let drawn = self
+            .thread_seed
+            .map(|seed| drawn_settings(seed, id, process.starts, given));
+        for setting in own.iter().chain(drawn.iter().flatten()).chain(given) {
             line.extend(["--set".into(), setting.into()]);
         }
         line

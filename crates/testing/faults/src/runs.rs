@@ -59,6 +59,10 @@ pub struct RunArgs {
     /// Additional settings for every node, KEY=VALUE.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
+    /// Chooses each node's data threads and journals, anew at each restart. `--set partition_threads=0` keeps this
+    /// machine's default [default: random].
+    #[arg(long, env = "TEST_SEED", default_value_t = rand::random::<u32>().into(), hide_default_value = true)]
+    seed: u64,
     /// Use TLS for client connections and between nodes.
     #[arg(long, conflicts_with_all = ["peer", "signal_with"])]
     tls: bool,
@@ -103,6 +107,12 @@ impl RunArgs {
         parts.join(", ")
     }
 
+    fn print_seed(&self) {
+        if self.peer.is_none() && self.signal_with.is_none() {
+            eprintln!("seed {}", self.seed);
+        }
+    }
+
     fn runs_of(&self, fault: &Fault) -> usize {
         let runs = if fault.quick { None } else { self.slow_runs };
         usize::from(runs.unwrap_or(self.runs))
@@ -114,6 +124,7 @@ pub async fn all(args: RunArgs, network: Result<(), String>) -> anyhow::Result<b
     let faults = faults(&args)?;
     let (system, program) = system(&args)?;
     check(&args.environment, &network)?;
+    args.print_seed();
     let (to_run, skipped): (Vec<&Fault>, Vec<&Fault>) = faults
         .into_iter()
         .partition(|fault| missing(fault, &args, &program, &network).is_none());
@@ -404,6 +415,7 @@ impl Runs {
             settings: &args.settings,
             tls: args.tls,
             environment: args.environment,
+            seed: args.seed,
         };
         Testbed::new(fault, setup).await.context("starting the nodes")
     }

@@ -42,6 +42,8 @@ pub struct Setup<'a> {
     /// Whether all connections use TLS, those between nodes, too.
     pub tls: bool,
     pub environment: Environment,
+    /// Chooses the data threads of each node and start.
+    pub seed: u64,
 }
 
 /// A cluster with its disks and network. Dropping it ends the processes first, then their disks and network.
@@ -159,6 +161,11 @@ impl Testbed {
             member.settings.extend_from_slice(setup.settings);
         }
         let mut fleet = Fleet::new(program.clone(), folder, members)?;
+        // A node with little memory or few descriptors derives the threads that it can afford.
+        if environment.memory_mib().is_none() && environment.files().is_none() {
+            let of_fault = |seed: u64, byte: u8| seed.wrapping_mul(31).wrapping_add(byte.into());
+            fleet.vary_threads(fault.name.bytes().fold(setup.seed, of_fault));
+        }
         if let Err(error) = fleet.start_all().await {
             fleet.kill_all().await;
             return Err(error);

@@ -16,13 +16,15 @@ use klamm_metadata_records::requests::{
 use klamm_node::config;
 use klamm_node::{AdvertisedListener, Node, Runtimes};
 use klamm_security::SecurityProtocol;
-use tokio::runtime::Handle;
+use tokio::runtime::{Builder, Handle, Runtime};
 
 /// How long all nodes together may take to become ready.
 const READY_MAX: Duration = Duration::from_secs(30);
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 /// Fewer than in a real cluster, because a test has only a few groups.
 const OFFSETS_PARTITIONS: i32 = 4;
+/// Smaller than in a real cluster, because a machine with many cores runs many tests at once.
+const JOURNAL_BYTES: u64 = 16 << 20;
 /// Shorter than Kafka's 45 s, so that tests need not wait that long for a dead member to be removed.
 const CONSUMER_SESSION: Duration = Duration::from_secs(8);
 /// Kafka's numbers for the operation and the resource type.
@@ -43,6 +45,19 @@ struct Member {
     mirrors: Option<klamm_mirror::Service>,
     mirror_progress: klamm_mirror::Progress,
     backups: Option<klamm_backup::Service>,
+    _threads: Vec<DataThread>,
+}
+
+/// A further data thread of a node. The node's first one is the runtime of the test.
+struct DataThread(Option<Runtime>);
+
+impl Drop for DataThread {
+    /// Dropping a runtime would block, which panics in asynchronous code.
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
 }
 
 impl Member {
@@ -66,7 +81,8 @@ impl Cluster {
         Box::pin(Cluster::found(count, METADATA_LEVEL_MAX, Vec::new()))
     }
 
-    /// Starts nodes that all have these further settings, such as a `bucket_url`.
+    /// Starts nodes that all have these further settings, such as a `bucket_url`. A node has one data thread, unless
+    /// `partition_threads` asks for more.
     pub fn with_settings(count: i32, settings: &[(&str, &str)]) -> BoxFuture<'static, anyhow::Result<Cluster>> {
         let settings = settings.iter().map(|&(key, value)| (key.to_owned(), value.to_owned()));
         Box::pin(Cluster::found(count, METADATA_LEVEL_MAX, settings.collect()))
@@ -98,6 +114,7 @@ impl Cluster {
                 set("controllers", voters.join(",")),
                 set("grpc_bind", format!("127.0.0.1:{port}")),
                 set("group_streams_initial_rebalance_delay_ms", "0".to_owned()),
+                set("journal_bytes", JOURNAL_BYTES.to_string()),
                 set("offsets_topic_num_partitions", OFFSETS_PARTITIONS.to_string()),
                 set(
                     "group_consumer_session_timeout_ms",
@@ -220,14 +237,22 @@ async fn start_node(settings: &[(String, String)], level: u32) -> anyhow::Result
         port: listener.advertised_port,
     });
     let listeners = listeners.collect();
+    let mut threads = Vec::new();
+    let mut handles = Vec::new();
+    for _ in 1..config.partition_threads {
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        handles.push(runtime.handle().clone());
+        threads.push(DataThread(Some(runtime)));
+    }
+    let data = DataThreads::new(Handle::current(), handles);
     let runtimes = Runtimes {
         control: Handle::current(),
-        data: DataThreads::current(),
+        data: data.clone(),
     };
     let node = Node::start_at(level, config, listeners, runtimes).await?;
     // The node has both roles, so it has a backend.
     let backend = node.backend().context("the node is not a broker")?;
-    let server = bound.serve(backend, DataThreads::current());
+    let server = bound.serve(backend, data);
     node.set_front_end(server.inside());
     let (node, mirror_progress) = (Arc::new(node), klamm_mirror::Progress::default());
     let mirrors = klamm_mirror::Service::start(&node, mirror_progress.clone());
@@ -238,6 +263,7 @@ async fn start_node(settings: &[(String, String)], level: u32) -> anyhow::Result
         mirrors,
         mirror_progress,
         backups,
+        _threads: threads,
     })
 }
 

@@ -57,6 +57,7 @@ async fn a_server_keeps_what_it_acknowledged_through_losses_of_power() {
         vec![Member::new(1, Roles::Both)],
     )
     .unwrap();
+    fleet.vary_threads(klamm_tests::seed::of_this_test());
     std::fs::create_dir_all(fleet.data(1)).unwrap();
     let backing = folder.path().join("disk");
     // Sled does not sync the folder of its files. Their names become durable once any of them is synced, on a file
