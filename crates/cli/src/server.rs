@@ -274,7 +274,7 @@ async fn announce_until_end(node: &Node, id: Option<i32>, stop: &mut StopSignals
         tokio::select! {
             () = announce::ready(node, id) => {}
             end = end_of(node, stop) => return end,
-        }
+        };
     }
     end_of(node, stop).await
 }

@@ -112,7 +112,11 @@ impl Writer {
     }
 
     fn null(&mut self, flexible: bool) {
-        if flexible { self.uvarint(0) } else { self.i32(-1) }
+        if flexible {
+            self.uvarint(0);
+        } else {
+            self.i32(-1);
+        }
     }
 
     pub fn string(&mut self, value: &str, flexible: bool) -> Result<()> {

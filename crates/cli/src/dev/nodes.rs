@@ -245,9 +245,9 @@ impl Nodes {
         let nodes = self.all();
         for (_, process) in &nodes {
             if self.setup.is_temporary {
-                process.kill()
+                process.kill();
             } else {
-                process.terminate()
+                process.terminate();
             }
         }
         let deadline = Instant::now() + STOP_TIMEOUT;

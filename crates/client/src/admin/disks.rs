@@ -155,9 +155,9 @@ impl Disk {
                     offset_lag: known(partition.offset_lag).unwrap_or(0),
                 };
                 if partition.is_future_key {
-                    disk.future_replicas.push(replica)
+                    disk.future_replicas.push(replica);
                 } else {
-                    disk.replicas.push(replica)
+                    disk.replicas.push(replica);
                 }
             }
         }

@@ -365,9 +365,9 @@ impl Roster {
             return;
         };
         if state.is_moving() {
-            self.moving.insert(id)
+            self.moving.insert(id);
         } else {
-            self.moving.remove(&id)
+            self.moving.remove(&id);
         };
         let rules = ThrottleRules {
             node: self.node,

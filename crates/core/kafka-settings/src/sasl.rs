@@ -74,9 +74,9 @@ pub(crate) fn translate(context: &Context<'_>, out: &mut Translation) -> Result<
     for login in &logins {
         sessions.push((login.listener, login.session(context, out)?));
         if login.has("OAUTHBEARER") {
-            tokens.push((login.listener, login.tokens(context, out)))
+            tokens.push((login.listener, login.tokens(context, out)));
         } else {
-            per_listener::report_unused(context, login.listener, &TOKEN_SETTINGS, out)
+            per_listener::report_unused(context, login.listener, &TOKEN_SETTINGS, out);
         }
     }
     per_listener::set_shared(&sessions, out);
@@ -325,9 +325,9 @@ fn set_own_users(context: &Context<'_>, logins: &[&Login<'_>], of_image: &Users,
     if context.is_native("http_bind") {
         out.warnings.push(format!(
             "the JAAS users of {listeners} cannot log in on the HTTP port unless http_login_listeners names their listener"
-        ))
+        ));
     } else {
-        out.set("http_login_listeners", listeners, "the HTTP port is local")
+        out.set("http_login_listeners", listeners, "the HTTP port is local");
     }
 }
 

@@ -211,9 +211,9 @@ async fn of_topic(Extension(client): Extension<Client>, Path(topic): Path<String
     let (mut asked, mut shared) = (Vec::new(), Vec::new());
     for group in groups.iter().take(ASKED_MAX) {
         if group.group_type.is_share() {
-            shared.push(group.group_id.as_str())
+            shared.push(group.group_id.as_str());
         } else {
-            asked.push(group.group_id.as_str())
+            asked.push(group.group_id.as_str());
         }
     }
     let admin = client.admin();

@@ -117,9 +117,9 @@ impl Moves {
             for node in 1..=FOURTH_BROKER {
                 let path = scene.cluster.data(node)?.join(format!("{}-{number}", scene.topic));
                 if replicas.contains(&NodeId(node)) {
-                    ensure!(path.exists(), "{} is missing", path.display())
+                    ensure!(path.exists(), "{} is missing", path.display());
                 } else {
-                    ensure!(!path.exists(), "{} was not deleted", path.display())
+                    ensure!(!path.exists(), "{} was not deleted", path.display());
                 }
             }
         }

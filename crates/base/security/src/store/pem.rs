@@ -104,9 +104,9 @@ fn normalize(bytes: &[u8]) -> String {
         }
         for part in line.split(DASHES).filter(|part| !part.is_empty()) {
             if part.starts_with("BEGIN ") || part.starts_with("END ") {
-                normalized.extend([DASHES, part, DASHES, "\n"])
+                normalized.extend([DASHES, part, DASHES, "\n"]);
             } else {
-                normalized.extend([part, "\n"])
+                normalized.extend([part, "\n"]);
             }
         }
     }

@@ -54,9 +54,9 @@ fn log_in(stored: &Credential, first: &[u8], last: &[u8]) -> Result<Vec<u8>, Sas
 
 fn damage(random: &mut StdRng, message: &mut Vec<u8>, others: &[u8]) {
     if random.random_bool(0.7) {
-        mutate(random, message)
+        mutate(random, message);
     } else {
-        mix(random, message, others)
+        mix(random, message, others);
     }
 }
 

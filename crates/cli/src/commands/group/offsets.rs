@@ -192,9 +192,9 @@ pub async fn reset(common: &Common, client: &Client, args: ResetArgs) -> Result<
     if !args.preview.is_dry_run() {
         let offsets = changes.iter().map(|change| (change.partition.clone(), change.after));
         if is_share {
-            share::reset(&admin, &args.group, &offsets.collect()).await?
+            share::reset(&admin, &args.group, &offsets.collect()).await?;
         } else {
-            commit(&admin, &args.group, &offsets.collect()).await?
+            commit(&admin, &args.group, &offsets.collect()).await?;
         }
     } else if admin
         .describe_group(&args.group)

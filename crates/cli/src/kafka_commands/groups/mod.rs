@@ -151,9 +151,9 @@ async fn execute(args: &Args) -> Result<(), Failure> {
     }
     for group in groups {
         if args.describe {
-            describe::run(&client, group, args).await?
+            describe::run(&client, group, args).await?;
         } else {
-            delete_offsets(&admin, group, named_partitions(&admin, &args.topic).await?).await?
+            delete_offsets(&admin, group, named_partitions(&admin, &args.topic).await?).await?;
         }
     }
     Ok(())

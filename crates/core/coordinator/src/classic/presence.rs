@@ -135,9 +135,9 @@ fn end_sessions(draft: &mut Draft<'_>, now: Moment) {
     for (_, member, has_left) in &members {
         if *has_left {
             // The former coordinator has told the history.
-            drop_member(draft, member)
+            drop_member(draft, member);
         } else {
-            remove(draft, member, Removal::SessionExpired)
+            remove(draft, member, Removal::SessionExpired);
         }
     }
     let lapsed = !pending.is_empty();

@@ -50,9 +50,9 @@ pub fn commit_in_transaction(draft: &mut Draft<'_>, offsets: &Offsets, id: CallI
     };
     for record in decide(draft, offsets, id, &call.offsets, validate) {
         if is_planted(Bug::ShowOffsetsEarly) {
-            draft.record(record)
+            draft.record(record);
         } else {
-            draft.record_in_transaction(producer, record)
+            draft.record_in_transaction(producer, record);
         }
     }
 }

@@ -55,9 +55,9 @@ impl Resets {
 
     pub fn group_is_gone(&mut self, group: &str) {
         if self.groups.contains_key(group) {
-            self.orphans.insert(group.to_owned())
+            self.orphans.insert(group.to_owned());
         } else {
-            self.orphans.remove(group)
+            self.orphans.remove(group);
         };
     }
 

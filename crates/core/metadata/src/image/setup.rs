@@ -56,9 +56,9 @@ impl Setup {
 
     pub fn set_defaults(&mut self, message: &schema::NodeDefaults) {
         if is_empty(message) {
-            self.by_node.remove(&NodeId(message.node))
+            self.by_node.remove(&NodeId(message.node));
         } else {
-            self.by_node.insert(NodeId(message.node), message.clone())
+            self.by_node.insert(NodeId(message.node), message.clone());
         };
         let mut nodes: Vec<_> = self.by_node.values().collect();
         nodes.sort_by_key(|node| (!node.is_broker, node.node));

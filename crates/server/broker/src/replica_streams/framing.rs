@@ -86,9 +86,9 @@ impl Encoder {
             for records in &partition.records {
                 self.begin_field(field::PARTITION_RECORDS, records.len());
                 if records.len() >= SHARED_BYTES_MIN {
-                    self.chunks.extend([self.copied.split().freeze(), records.clone()])
+                    self.chunks.extend([self.copied.split().freeze(), records.clone()]);
                 } else {
-                    self.copied.extend_from_slice(records)
+                    self.copied.extend_from_slice(records);
                 }
             }
         }

@@ -194,10 +194,10 @@ impl World {
             };
             let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
             if number <= CLIENTS {
-                self.sim.host(format!("c{number}"), move || client.clone().run())
+                self.sim.host(format!("c{number}"), move || client.clone().run());
             } else {
                 self.sim
-                    .host("operator", move || client.clone().operate(nodes.clone(), voters_min))
+                    .host("operator", move || client.clone().operate(nodes.clone(), voters_min));
             }
         }
     }

@@ -54,9 +54,9 @@ impl Task {
                         ..NewMirrorTopic::default()
                     };
                     if settings.get(REMOTE_STORAGE_ENABLE).is_some_and(|value| value == "true") && inherits(&link) {
-                        omitted.extend(self.create_tiered(catalog, topic, settings, new).await?)
+                        omitted.extend(self.create_tiered(catalog, topic, settings, new).await?);
                     } else {
-                        plain.push(new)
+                        plain.push(new);
                     }
                 }
                 _ => {}

@@ -264,9 +264,9 @@ pub(super) async fn list(peer: &Peer, cluster: &Cluster, names: &mut Names) -> R
                 .map_err(|error| peer.failed(error))?;
             for group in &response.groups {
                 if group.group_type.eq_ignore_ascii_case("share") {
-                    names.share.insert(group.group_id.to_owned())
+                    names.share.insert(group.group_id.to_owned());
                 } else {
-                    names.consumer.insert(group.group_id.to_owned())
+                    names.consumer.insert(group.group_id.to_owned());
                 };
             }
             match code_of(response.error_code) {

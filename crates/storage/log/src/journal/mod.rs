@@ -260,9 +260,9 @@ impl Journal {
     /// Some or all segments of a partition have been synced.
     pub fn segments_synced(&mut self, partition: TopicPartition, log: &Log) {
         if log.flushed_offset() >= log.log_end_offset() {
-            self.forget(partition)
+            self.forget(partition);
         } else {
-            self.synced(partition, log.flushed_offset())
+            self.synced(partition, log.flushed_offset());
         }
     }
 

@@ -73,9 +73,9 @@ impl CommittedRecords {
         for (offset, record) in records_of(batch) {
             self.records.insert(offset, record);
             if header.attributes.is_transactional() {
-                self.open.entry(header.producer_id).or_default().push(offset)
+                self.open.entry(header.producer_id).or_default().push(offset);
             } else {
-                self.count(offset)
+                self.count(offset);
             }
         }
     }

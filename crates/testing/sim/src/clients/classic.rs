@@ -217,9 +217,9 @@ impl Classic {
                     .collect();
                 self.asked = false;
                 if self.owned.is_empty() {
-                    self.go(Phase::Consuming, now)
+                    self.go(Phase::Consuming, now);
                 } else {
-                    self.go(Phase::Fetching, now)
+                    self.go(Phase::Fetching, now);
                 }
             }
             error => self.refused(now, error),

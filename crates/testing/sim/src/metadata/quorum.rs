@@ -100,9 +100,9 @@ impl World {
     pub(super) fn reach_controller(&mut self, node: usize, event: Event) {
         let known = &mut self.controller.nodes[node];
         if known.is_stopped {
-            known.queued.push(event)
+            known.queued.push(event);
         } else {
-            self.step_controller(node, event)
+            self.step_controller(node, event);
         }
     }
 

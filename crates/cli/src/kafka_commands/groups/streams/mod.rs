@@ -175,12 +175,12 @@ fn topics_to_delete(group: &StreamsGroup, args: &Args) -> Result<Vec<String>, Fa
     }
     for topic in internal.into_iter().filter(|_| args.delete_all_internal_topics) {
         if has_internal_name(topic, name) {
-            topics.push(topic.to_owned())
+            topics.push(topic.to_owned());
         } else {
             outln!(
                 "\nError: The internal topic '{topic}' is not inferred as internal and thus will not be deleted with \
                  the group '{name}'."
-            )?
+            )?;
         }
     }
     Ok(Vec::from_iter(BTreeSet::from_iter(topics)))

@@ -60,9 +60,9 @@ impl Image {
         let link = Arc::make_mut(&mut self.mirrors).links.get_mut(&message.link);
         let link = Arc::make_mut(link.ok_or(Misfit::Kind("MirrorExclusion", "names no link"))?);
         if message.excluded {
-            link.excluded.insert(message.topic.as_str().into())
+            link.excluded.insert(message.topic.as_str().into());
         } else {
-            link.excluded.remove(message.topic.as_str())
+            link.excluded.remove(message.topic.as_str());
         };
         Ok(())
     }

@@ -27,9 +27,9 @@ impl Image {
                 let purge = TierPurge::from_message(message)?;
                 let purges = Arc::make_mut(&mut Arc::make_mut(&mut self.tiers).purges);
                 if message.finished {
-                    purges.remove(&purge.topic)
+                    purges.remove(&purge.topic);
                 } else {
-                    purges.insert(purge.topic, Arc::new(purge))
+                    purges.insert(purge.topic, Arc::new(purge));
                 };
             }
             Record::BackupState(state) => Arc::make_mut(&mut self.tiers).backup = state.clone(),

@@ -157,9 +157,9 @@ fn a_record_that_crashes_its_consumer_is_archived_alone() {
         );
         while let [(got, _)] = &leader.fetch("a", 500)[..] {
             if got.contains(&bad) {
-                leader.step(Event::SessionClosed("a".into()))
+                leader.step(Event::SessionClosed("a".into()));
             } else {
-                leader.acknowledge("a", got.clone(), ACCEPT).unwrap()
+                leader.acknowledge("a", got.clone(), ACCEPT).unwrap();
             }
         }
         let counters = leader.core.take_counters();

@@ -147,9 +147,9 @@ impl Shared {
     pub(crate) fn unsubscribe(&self, directory: &Directory) {
         let is_inside = |partition| self.workers.directory_of(partition) == Some(directory.number);
         if self.has_several_directories() {
-            self.streams.links.unsubscribe_where(self, is_inside)
+            self.streams.links.unsubscribe_where(self, is_inside);
         } else {
-            self.streams.links.drop_all(self)
+            self.streams.links.drop_all(self);
         }
     }
 }

@@ -33,9 +33,9 @@ fn leave(disk: &SimDisk, free: u64) {
     let available = disk.space(Path::new("/data")).unwrap().available;
     let size = other.size().unwrap() + available - free;
     if available < free {
-        other.set_size(size).unwrap()
+        other.set_size(size).unwrap();
     } else {
-        other.allocate(size).unwrap()
+        other.allocate(size).unwrap();
     }
 }
 

@@ -134,9 +134,9 @@ fn take_commands(queue: &mut VecDeque<Command>, partition: TopicPartition, taken
             _ => false,
         };
         if is_own {
-            taken.push_back(command)
+            taken.push_back(command);
         } else {
-            queue.push_back(command)
+            queue.push_back(command);
         }
     }
 }

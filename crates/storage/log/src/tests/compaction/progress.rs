@@ -45,9 +45,9 @@ fn records_that_replace_a_truncated_range_are_compacted_after_a_restart() {
         let path = dir().join("compacted-offset");
         let stored = read_small(&disk, &path).unwrap().unwrap();
         if start_again {
-            log.truncate_fully_and_start_at(Offset(0)).unwrap()
+            log.truncate_fully_and_start_at(Offset(0)).unwrap();
         } else {
-            assert_eq!(log.truncate_to(Offset(0)).unwrap(), Offset(0))
+            assert_eq!(log.truncate_to(Offset(0)).unwrap(), Offset(0));
         }
         (0..6).for_each(|number| append_segment(&mut log, number));
         fill(&mut log);
