@@ -19,6 +19,8 @@ export async function start({ nodes = 3, settings = [] } = {}) {
   const folder = mkdtempSync(join(tmpdir(), "klamm-console-"));
   const own = join(folder, "cluster");
   const args = ["dev", "--nodes", nodes, "--port", "0", "--console-port", "0", "--in", own, ...settings.flatMap((one) => ["--set", one])];
+  const seed = globalThis.process.env.TEST_SEED;
+  if (seed) args.push("--thread-seed", seed);
   const process = spawn(klamm, args, { stdio: ["ignore", "pipe", "ignore"] });
   const ended = new Promise((resolve) => process.once("exit", resolve));
   const stop = async () => {

@@ -7,9 +7,13 @@
 
 Tests that run under pytest get such a cluster from cluster_fixture.py. A test that chooses the listeners or the
 command line of each node starts a `Server` for each.
+
+If TEST_SEED is set, as under scripts/test, each start of a node draws its number of data threads from that seed.
 """
 
 import json
+import os
+import random
 import shlex
 import socket
 import subprocess
@@ -21,6 +25,7 @@ import urllib.request
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, nullcontext, suppress
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
@@ -57,6 +62,24 @@ def steal_ticks() -> tuple[int, int]:
     """The CPU time that the hypervisor has withheld, and all CPU time."""
     ticks = [int(word) for word in Path("/proc/stat").read_text().split()[1:9]]
     return ticks[7], sum(ticks)
+
+
+@cache
+def _random_of(seed: str, test: str) -> random.Random:
+    print(f"TEST_SEED={seed}", file=sys.stderr)
+    return random.Random(f"{seed} {test}")
+
+
+def seeded() -> random.Random | None:
+    """The random numbers of the current test. Without TEST_SEED there are none, so benchmarks keep the defaults."""
+    seed, test = os.environ.get("TEST_SEED"), os.environ.get("PYTEST_CURRENT_TEST", "")
+    return _random_of(seed, test.partition("::")[2]) if seed else None
+
+
+def drawn_threads() -> list[str]:
+    """The arguments of `klamm server` that vary its data threads. Later arguments override them."""
+    chance = seeded()
+    return [f"--set=partition_threads={chance.randint(1, 8)}", f"--set=journal_bytes={8 << 20}"] if chance else []
 
 
 class Program:
@@ -151,7 +174,8 @@ class Server(subprocess.Popen[bytes]):
     ) -> None:
         """`runner` is a command that runs the node, such as a profiler."""
         self.http, self.log = settings.get("http_bind"), log
-        command = [*runner, klamm, "server", *arguments, *(f"--set={key}={value}" for key, value in settings.items())]
+        command = [*runner, klamm, "server", *drawn_threads(), *arguments]
+        command += [f"--set={key}={value}" for key, value in settings.items()]
         with log.open("a") if log else nullcontext() as output:
             quiet = subprocess.DEVNULL
             super().__init__(command, stdin=quiet, stdout=output or quiet, stderr=output, **options)
@@ -191,6 +215,8 @@ class Cluster(package.Cluster):
         self.klamm = str(Path(klamm).resolve())
         self._options = [f"--nodes={nodes}", *(f"--set={name}={value}" for name, value in settings.items())]
         self._options += [f"--disks={disks}", f"--in={data or 'klamm-data'}"]
+        if chance := seeded():
+            self._options.append(f"--thread-seed={chance.getrandbits(32)}")
         self._programs: list[Program] = []
         self._cleanup = ExitStack()
 
