@@ -35,14 +35,14 @@ pub(crate) fn answer(client: &Client, request: &Request, served: Served) -> Answ
             ..Default::default()
         });
     }
+    let software = Software::named(asked.client_software_name, asked.client_software_version);
     if request.version >= SOFTWARE_FROM {
-        let software = Software::named(asked.client_software_name);
         client.peer_state.note_software(software);
     }
     let image = client.image();
     let mut response = response(&image, request.version);
     // Other clients have no use for Klamm's own APIs, and might reject a key that Kafka does not have.
-    if Software::named(asked.client_software_name) != Software::Klamm {
+    if !software.is_klamm() {
         response.api_keys.retain(|api| api.api_key < ApiKey::ManagePlan.code());
     }
     request.answer(&response)

@@ -56,7 +56,7 @@ impl Peer {
     }
 
     pub fn is_klamm(&self) -> bool {
-        self.software.get() == Some(&Software::Klamm)
+        self.software.get().is_some_and(|software| software.is_klamm())
     }
 
     pub fn note_metadata(&self, index: u64) {

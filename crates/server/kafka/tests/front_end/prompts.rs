@@ -35,9 +35,10 @@ async fn fence(front: &Front, cause: Cause) {
 
 async fn connect(front: &Front, software: &str) -> Client {
     let mut client = front.client().await;
+    let (name, version) = software.split_once(' ').unwrap();
     let hello = ApiVersionsRequest {
-        client_software_name: software,
-        client_software_version: "1",
+        client_software_name: name,
+        client_software_version: version,
         ..Default::default()
     };
     client.call(&hello, 3).await;
@@ -76,10 +77,11 @@ async fn produce(client: &mut Client, records: Bytes) -> ErrorCode {
 #[tokio::test]
 async fn a_consumer_with_old_metadata_is_prompted_once_even_while_it_waits() {
     let front = front().await;
-    let mut waiting = connect(&front, "kgo").await;
-    let mut refreshed = connect(&front, "librdkafka").await;
-    let mut redirected = connect(&front, "librdkafka").await;
-    let mut unknown = connect(&front, "sarama").await;
+    let mut waiting = connect(&front, "kgo v1.22.3").await;
+    let mut refreshed = connect(&front, "librdkafka 2.16.1").await;
+    let mut redirected = connect(&front, "librdkafka 2.16.1").await;
+    let mut unknown = connect(&front, "sarama v1.45.0").await;
+    let mut harmed = connect(&front, "kafka-python 2.3.3").await;
     waiting.send(&waiting_fetch(0, 200_000), 12).await;
     front.fake.until(|state| !state.fetches.is_empty()).await;
     fence(&front, Cause::SessionTimeout).await;
@@ -91,14 +93,18 @@ async fn a_consumer_with_old_metadata_is_prompted_once_even_while_it_waits() {
     assert_eq!(fetch(&mut refreshed, 0).await, ErrorCode::None);
     assert_eq!(fetch(&mut redirected, 1).await, ErrorCode::None);
     assert_eq!(fetch(&mut redirected, 0).await, ErrorCode::None);
+    assert_eq!(fetch(&mut harmed, 0).await, ErrorCode::None);
     assert_eq!(fetch(&mut unknown, 0).await, ErrorCode::None);
-    assert_eq!(fetch(&mut connect(&front, "kgo").await, 0).await, ErrorCode::None);
+    assert_eq!(
+        fetch(&mut connect(&front, "kgo v1.22.3").await, 0).await,
+        ErrorCode::None
+    );
 }
 
 #[tokio::test]
 async fn a_killed_broker_causes_no_prompt() {
     let front = front().await;
-    let mut consumer = connect(&front, "librdkafka").await;
+    let mut consumer = connect(&front, "librdkafka 2.16.1").await;
     fence(&front, Cause::ProcessEnded).await;
     assert_eq!(fetch(&mut consumer, 0).await, ErrorCode::None);
 }
@@ -106,9 +112,9 @@ async fn a_killed_broker_causes_no_prompt() {
 #[tokio::test]
 async fn a_prompted_batch_is_neither_appended_nor_overtaken() {
     let front = front().await;
-    let mut refused = connect(&front, "librdkafka").await;
-    let mut disconnected = connect(&front, "kgo").await;
-    let mut without_idempotence = connect(&front, "librdkafka").await;
+    let mut refused = connect(&front, "librdkafka 2.16.1").await;
+    let mut disconnected = connect(&front, "kgo v1.22.3").await;
+    let mut without_idempotence = connect(&front, "librdkafka 2.16.1").await;
     fence(&front, Cause::NoAnswer).await;
 
     disconnected.send(&produce_of("t", 0, idempotent(0), -1), 11).await;
