@@ -79,11 +79,14 @@ fn a_small_batch_stays_cheap() {
     let (all, of_journals) = (new_waits(""), new_waits("klamm-journal"));
     check("allocations", allocations, ALLOCATIONS_MAX);
     check("waits of threads", all, WAITS_MAX);
-    let needs_threads = JournalRing::new().is_err();
-    assert!(
-        needs_threads || of_journals < 20,
-        "io_uring writes the journals, but their threads waited {of_journals} times"
-    );
+    if JournalRing::new().is_ok() {
+        assert!(
+            of_journals < 20,
+            "io_uring writes the journals, but their threads waited {of_journals} times"
+        );
+    } else {
+        klamm_tests::skip("io_uring is not permitted here");
+    }
     match counts::system_calls(|| client.block_on(send(&producer))) {
         Ok(calls) => check("system calls", calls, SYSTEM_CALLS_MAX),
         Err(reason) => {

@@ -138,7 +138,7 @@ fn commands_find_the_cluster_of_their_folder_while_its_first_node_is_dead() {
 #[test]
 fn clients_find_every_node_by_ipv6_as_well() {
     if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
-        println!("this machine has no IPv6");
+        klamm_tests::skip("this machine has no IPv6");
         return;
     }
     let folder = tempfile::tempdir().unwrap();
