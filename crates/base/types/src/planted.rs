@@ -87,8 +87,8 @@ bugs! {
     OverwriteJournal "overwrite-journal";
     /// Log: after a loss of power, the journal is not read.
     IgnoreJournal "ignore-journal";
-    /// Log: a start with another number of data threads voids a journal without syncing the journal's logs.
-    VoidJournalBeforeSync "void-journal-before-sync";
+    /// Log: a start with another number of data threads does not read the journals of the former layout.
+    IgnoreFormerJournals "ignore-former-journals";
     /// Log: a flush does not sync the segments that were closed since the last flush.
     FlushOpenSegmentOnly "flush-open-segment-only";
     /// Log: a flush syncs the segment without first writing the deferred batches.

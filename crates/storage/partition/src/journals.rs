@@ -97,6 +97,7 @@ impl OldJournals {
         self.files
             .values()
             .flatten()
+            .filter(|old| old.can_resume || !is_planted(Bug::IgnoreFormerJournals))
             .map(|old| Arc::clone(&old.content))
             .collect()
     }
@@ -107,9 +108,6 @@ impl OldJournals {
 
     /// Whether a log has batches in a journal that cannot be resumed. A damaged journal may have batches of any log.
     pub fn needs_sync(&self, partition: TopicPartition) -> bool {
-        if is_planted(Bug::VoidJournalBeforeSync) {
-            return self.is_damaged();
-        }
         let mut journals = self.files.values().flatten();
         self.is_damaged() || journals.any(|old| old.content.has(partition) && !old.can_resume)
     }

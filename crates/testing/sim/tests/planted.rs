@@ -171,7 +171,7 @@ fn hunt(bug: Bug) -> Caught {
         careless: only_for(&[Bug::TrustRecoveredIsr]),
         tiering: only_for(&NEED_TIERING),
         disks: only_for(&NEED_DISKS),
-        threads: only_for(&[Bug::VoidJournalBeforeSync]),
+        threads: only_for(&[Bug::IgnoreFormerJournals]),
         passing_faults: Some(Switch::Off),
         corruption: Some(Switch::Off),
         ..Options::default()
