@@ -23,8 +23,7 @@ services:
     # The other services use this image too. Concurrent builds of one tag can fail.
     build:
       context: ..
-      dockerfile: ${DEPLOY_DOCKERFILE:-deploy/Dockerfile}
-      target: minimal
+      dockerfile: deploy/Dockerfile
       args:
         PROFILE: ${DEPLOY_PROFILE:-quick}
     environment:
