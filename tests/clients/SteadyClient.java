@@ -40,6 +40,10 @@ public class SteadyClient {
             }
         }
         var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
+        String visited = System.getenv("VISITED");
+        if (!visited.isEmpty()) {
+            consumer.endOffsets(consumer.partitionsFor(visited).stream().map(one -> new TopicPartition(visited, one.partition())).toList());
+        }
         consumer.subscribe(List.of(topic), new ConsumerRebalanceListener() {
             public void onPartitionsAssigned(Collection<TopicPartition> partitions) {}
 
@@ -80,7 +84,7 @@ public class SteadyClient {
                 producer.commitTransaction();
                 partitions.forEach(partition -> REPORT.println("record " + partition + " " + value));
             }
-            Thread.sleep(25);
+            Thread.sleep(Long.parseLong(System.getenv("INTERVAL_MS")));
         }
     }
 }

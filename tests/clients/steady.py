@@ -2,8 +2,9 @@
 
 A client's arguments are ROLE BOOTSTRAP TOPIC NAME PARTITIONS [SETTING...]. The roles are `produce`, `transact`,
 `consume` and `share`, and NAME is the group or the transactional id. A producer sends the next number to each of
-PARTITIONS every 25 ms. The client prints `record PARTITION NUMBER` for each acknowledged number or consumed offset,
-`revoked` when it loses partitions, and `error TEXT`. The cluster may be Klamm's or Kafka's.
+PARTITIONS every INTERVAL_MS, an environment variable. The client prints `record PARTITION NUMBER` for each acknowledged
+number or consumed offset, `revoked` when it loses partitions, and `error TEXT`. If the variable VISITED names a topic,
+a group consumer first connects to the leaders of that topic. The cluster may be Klamm's or Kafka's.
 """
 
 import contextlib
@@ -24,12 +25,12 @@ from harness import host_and_port, until
 
 HERE = Path(__file__).resolve().parent
 BROKERS = (1, 2, 3)
-FEED = "feed"
+FEED, ASIDE = "feed", "aside"
 FIND_COORDINATOR = 10
 
 
 class Client(NamedTuple):
-    """`library` is a name in requirements/, or `java`, `franz-go` or `kcat`."""
+    """`library` is a name in requirements/, or `java`, `franz-go` or `kcat`. NAME==VERSION is another release."""
 
     library: str
     role: str
@@ -81,19 +82,19 @@ class Running:
 class Scene(contextlib.ExitStack):
     """Clients on a cluster of three brokers. Klamm's client feeds the consumers, so no slow producer delays them."""
 
-    def __init__(self, klamm: str, bootstrap: str) -> None:
+    def __init__(self, klamm: str, bootstrap: str, interval_ms: int = 25) -> None:
         super().__init__()
-        self.klamm, self.bootstrap = klamm, bootstrap
+        self.klamm, self.bootstrap, self.interval_ms = klamm, bootstrap, interval_ms
         self.running: list[Running] = []
 
     def __enter__(self) -> Self:
         self.folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
-        self._feed(FEED, list(self._create(FEED)))
+        self._create(FEED)
         return self
 
-    def _create(self, topic: str, leaders: Sequence[int] = BROKERS) -> dict[int, int]:
+    def _create(self, topic: str, leaders: Sequence[int] = BROKERS, hosts: Sequence[int] = BROKERS) -> dict[int, int]:
         """Returns the leader of each partition."""
-        lists = ([leader, *(other for other in BROKERS if other != leader)] for leader in leaders)
+        lists = ([leader, *(other for other in hosts if other != leader)] for leader in leaders)
         assignment = ",".join(":".join(map(str, replicas)) for replicas in lists)
         create = ["kafka-topics", "--bootstrap-server", self.bootstrap, "--create", "--topic", topic]
         create += ["--replica-assignment", assignment]
@@ -106,7 +107,7 @@ class Scene(contextlib.ExitStack):
             feeder = subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, bufsize=0)
             self.enter_context(feeder)
             self.callback(feeder.kill)
-            threading.Thread(target=feed, args=(feeder,), daemon=True).start()
+            threading.Thread(target=feed, args=(feeder, self.interval_ms), daemon=True).start()
 
     def start(self, client: Client, coordinator: int, avoided: int | None = None) -> None:
         """The client uses one partition on each broker, except on `avoided`."""
@@ -118,13 +119,29 @@ class Scene(contextlib.ExitStack):
             self._feed(topic, partitions)
         else:
             topic = FEED
+            if all(one.topic != FEED for one in self.running):
+                self._feed(FEED, partitions)
+        self._launch(client, coordinator, topic, partitions)
+
+    def start_bystander(self, client: Client, survivors: Sequence[int]) -> None:
+        """The consumer's replicas and coordinator are on the survivors. Its other connections are idle."""
+        partitions = range(len(survivors))
+        if all(one.topic != ASIDE for one in self.running):
+            self._create(ASIDE, survivors, survivors)
+            self._feed(ASIDE, partitions)
+        self._launch(client, survivors[0], ASIDE, partitions, visited=FEED)
+
+    def _launch(
+        self, client: Client, coordinator: int, topic: str, partitions: Sequence[int], visited: str = ""
+    ) -> None:
         names = (f"name-{len(self.running)}-{number}" for number in itertools.count())
         name = next(name for name in names if self._coordinator(name, client.role == "transact") == coordinator)
         arguments = [client.role, self.bootstrap, topic, name, ",".join(map(str, partitions)), *client.settings.split()]
         if client.library == "kcat":
             command = ["kcat", "-b", self.bootstrap, "-u", "-f", r"record %p %o\n", "-G", name, topic]
         else:
-            command = [*program(client.library, self.folder), *arguments]
+            variables = [f"INTERVAL_MS={self.interval_ms}", f"VISITED={visited}"]
+            command = ["env", *variables, *program(client.library, self.folder), *arguments]
         self.running.append(Running(client, command, topic, partitions, self.folder / f"{name}.log"))
         self.callback(self.running[-1].stop)
 
@@ -149,27 +166,49 @@ class Scene(contextlib.ExitStack):
         return answer[0]
 
 
-def feed(feeder: subprocess.Popen[bytes]) -> None:
+def feed(feeder: subprocess.Popen[bytes], interval_ms: int) -> None:
     with contextlib.suppress(OSError, ValueError):
         while feeder.stdin:
             feeder.stdin.write(b"x\n")
-            time.sleep(0.025)
+            time.sleep(interval_ms / 1000)
 
 
 def program(library: str, folder: Path) -> list[str]:
     """Builds or installs the library's client if necessary."""
-    if library == "franz-go":
-        if not (folder / "steady").exists():
-            subprocess.run(["go", "build", "-o", folder, "./steady"], check=True, cwd=HERE / "franz-go")
-        return [str(folder / "steady")]
-    if library == "java":
-        home = os.environ.get("KAFKA_HOME") or os.path.join(tempfile.gettempdir(), "kafka-peer")
-        if not (folder / "SteadyClient.class").exists():
-            subprocess.run([HERE / "../../scripts/kafka-peer/cluster", "setup"], check=True)
-            compiler = ["javac", "-proc:none", "-cp", f"{home}/lib/*", "-d", str(folder)]
-            subprocess.run([*compiler, HERE / "SteadyClient.java"], check=True)
-        options = ["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
-        options += [f"-Dlog4j.configurationFile={home}/log4j2.properties", "-cp", f"{folder}:{home}/lib/*"]
-        return ["java", *options, "SteadyClient"]
-    environment = subprocess.check_output([HERE / "environment", library], text=True).strip()
+    name, _, version = library.partition("==")
+    if name == "franz-go":
+        return go_program(version, folder)
+    if name == "java":
+        return java_program(version, folder)
+    command = [HERE / "environment", library]
+    if version:
+        (folder / "requirements.txt").write_text(library)
+        command = [HERE / "environment", f"steady-{name}-{version}", folder / "requirements.txt"]
+    environment = subprocess.check_output(command, text=True).strip()
     return [f"{environment}/bin/python", str(HERE / "steady_client.py")]
+
+
+def go_program(version: str, folder: Path) -> list[str]:
+    binary, options = folder / f"steady{version}", []
+    if not binary.exists():
+        if version:
+            module = folder / f"{version}.mod"
+            module.write_text(f"module steady\ngo 1.22\nrequire github.com/twmb/franz-go v{version}\n")
+            options = [f"-modfile={module}", "-mod=mod"]
+        subprocess.run(["go", "build", *options, "-o", binary, "./steady"], check=True, cwd=HERE / "franz-go")
+    return [str(binary)]
+
+
+def java_program(version: str, folder: Path) -> list[str]:
+    home = os.environ.get("KAFKA_HOME") or os.path.join(tempfile.gettempdir(), "kafka-peer")
+    setup = [HERE / "../../scripts/kafka-peer/cluster", "setup"]
+    if not (folder / "SteadyClient.class").exists():
+        subprocess.run(setup, check=True)
+        compiler = ["javac", "-proc:none", "-cp", f"{home}/lib/*", "-d", str(folder)]
+        subprocess.run([*compiler, HERE / "SteadyClient.java"], check=True)
+    if version:
+        home += f"-{version}"
+        subprocess.run(setup, check=True, env={**os.environ, "KAFKA_HOME": home, "KAFKA_VERSION": version})
+    options = ["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+    options += [f"-Dlog4j.configurationFile={home}/log4j2.properties", "-cp", f"{folder}:{home}/lib/*"]
+    return ["java", *options, "SteadyClient"]

@@ -11,7 +11,8 @@ import time
 ROLE, BOOTSTRAP, TOPIC, NAME = sys.argv[1:5]
 PARTITIONS = [int(number) for number in sys.argv[5].split(",")]
 SETTINGS = dict(setting.split("=") for setting in sys.argv[6:])
-INTERVAL_SECONDS = 0.025
+INTERVAL_SECONDS = int(os.environ["INTERVAL_MS"]) / 1000
+VISITED = [(topic, partition) for topic in os.environ["VISITED"].split() for partition in range(3)]
 
 
 def report(*words):
@@ -49,14 +50,16 @@ def librdkafka_producer():
 
 
 def librdkafka_consumer():
-    from confluent_kafka import Consumer, ShareConsumer
+    import confluent_kafka
 
     settings = {"bootstrap.servers": BOOTSTRAP, "group.id": NAME, **SETTINGS}
     if ROLE == "share":
-        consumer = ShareConsumer(settings)
+        consumer = confluent_kafka.ShareConsumer(settings)
         consumer.subscribe([TOPIC])
     else:
-        consumer = Consumer(settings)
+        consumer = confluent_kafka.Consumer(settings)
+        for partition in VISITED:
+            consumer.get_watermark_offsets(confluent_kafka.TopicPartition(*partition), timeout=60)
         consumer.subscribe([TOPIC], on_revoke=lambda _, partitions: partitions and report("revoked"))
     while True:
         for record in consumer.poll(1) if ROLE == "share" else consumer.consume(1, 1):
@@ -87,9 +90,11 @@ def listener(base):
 
 
 def kafka_python_consumer():
-    from kafka import ConsumerRebalanceListener, KafkaConsumer
+    from kafka import ConsumerRebalanceListener, KafkaConsumer, TopicPartition
 
     consumer = KafkaConsumer(group_id=NAME, **python_settings())
+    for partition in VISITED:
+        consumer.end_offsets([TopicPartition(*partition)])
     consumer.subscribe([TOPIC], listener=listener(ConsumerRebalanceListener))
     while True:
         for record in itertools.chain.from_iterable(consumer.poll(1000).values()):
@@ -114,9 +119,11 @@ async def aiokafka_producer():
 
 
 async def aiokafka_consumer():
-    from aiokafka import AIOKafkaConsumer, ConsumerRebalanceListener
+    from aiokafka import AIOKafkaConsumer, ConsumerRebalanceListener, TopicPartition
 
     async with AIOKafkaConsumer(group_id=NAME, **python_settings()) as consumer:
+        for partition in VISITED:
+            await consumer.end_offsets([TopicPartition(*partition)])
         consumer.subscribe([TOPIC], listener=listener(ConsumerRebalanceListener))
         async for record in consumer:
             report("record", record.partition, record.offset)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 var settings = map[string][]kgo.Opt{
@@ -46,6 +47,11 @@ func main() {
 	if role == "produce" || role == "transact" {
 		produce(client, topic, strings.Split(os.Args[5], ","), role == "transact")
 	}
+	if os.Getenv("VISITED") != "" {
+		// This request goes to every broker.
+		_, err := client.Request(context.Background(), kmsg.NewPtrListGroupsRequest())
+		must(err)
+	}
 	for {
 		fetches := client.PollFetches(context.Background())
 		fetches.EachError(func(_ string, _ int32, err error) { fmt.Println("error", err) })
@@ -55,6 +61,8 @@ func main() {
 
 func produce(client *kgo.Client, topic string, partitions []string, transacts bool) {
 	ctx := context.Background()
+	interval, err := time.ParseDuration(os.Getenv("INTERVAL_MS") + "ms")
+	must(err)
 	for number := 0; ; number++ {
 		if transacts {
 			must(client.BeginTransaction())
@@ -78,7 +86,7 @@ func produce(client *kgo.Client, topic string, partitions []string, transacts bo
 				fmt.Println("record", partition, number)
 			}
 		}
-		time.Sleep(25 * time.Millisecond)
+		time.Sleep(interval)
 	}
 }
 

@@ -1,7 +1,7 @@
 //! The client libraries that this broker recognises, and the prompt that each of them takes without harm.
 //!
 //! A library may retry an error quietly in one version, and stall or rebalance in another. So the default prompts only
-//! a range of versions, whose first and last releases `tests/clients/test_silent_host.py` tries.
+//! a range of versions, and `tests/clients/test_silent_host.py` tries an old and a new release of each range.
 
 use std::ops::Range;
 
@@ -102,7 +102,8 @@ impl Library {
     fn tested_versions(self) -> Option<Range<Version>> {
         match self {
             Library::Librdkafka => Some(Version(2, 0)..Version(3, 0)),
-            Library::FranzGo => Some(Version(1, 15)..Version(2, 0)),
+            // Older releases send their name only on their first connection to a broker.
+            Library::FranzGo => Some(Version(1, 21)..Version(2, 0)),
             Library::Java => Some(Version(2, 8)..Version(5, 0)),
             Library::KafkaPython => Some(KAFKA_PYTHON_MIN..Version(4, 0)),
             Library::Aiokafka => Some(Version(0, 12)..Version(1, 0)),
