@@ -91,10 +91,10 @@ impl World {
                 }
             }
             2..4 => {
-                let seats = self.group.seats();
-                if !seats.is_empty() {
-                    let seat = seats[self.random.random_range(0..seats.len())].clone();
-                    self.throw_out(&seat);
+                let members = self.group.memberships();
+                if !members.is_empty() {
+                    let member = members[self.random.random_range(0..members.len())].clone();
+                    self.throw_out(&member);
                 }
             }
             4..6 => {
@@ -131,8 +131,8 @@ impl World {
         }
     }
 
-    fn throw_out(&mut self, seat: &str) {
-        for (index, id) in self.group.remove(seat) {
+    fn throw_out(&mut self, member: &str) {
+        for (index, id) in self.group.remove(member) {
             self.tell(index, id, lost());
         }
         self.flush();
@@ -356,8 +356,8 @@ impl World {
 
     /// From now on, nothing fails. In the end, all partitions must be owned and read.
     fn quiet(&mut self) {
-        for seat in self.group.seats() {
-            self.throw_out(&seat);
+        for member in self.group.memberships() {
+            self.throw_out(&member);
         }
         for program in self.programs.iter_mut().filter(|program| program.left) {
             program.left = false;
