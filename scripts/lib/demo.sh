@@ -14,7 +14,7 @@ while [ $# -gt 0 ]; do
   --report) report=${2:?a file} && shift ;;
   --seconds) seconds=${2:?a number} && shift ;;
   --short) seconds=0 share=2 ;;
-  *) sed -n '2,3p' "scripts/${0##*/}" && sed -n '2,6p' scripts/lib/demo.sh && exit 2 ;;
+  *) sed -n '2,3p' "scripts/${0##*/}" && sed -n '2,6p' scripts/lib/demo.sh; exit 2 ;;
   esac
   shift
 done
@@ -145,15 +145,21 @@ demo() { # SENTENCE
     sleep 0.1
   done
   say "three nodes ($with): $bootstrap"
+  local rate=2000
+  if [[ $("$klamm" --version 2>&1) == *unoptimised* ]]; then
+    # On a small machine, the full load would cause longer pauses than the fault.
+    rate=200
+    say "the binary is unoptimised, so the load is light and the pauses are longer than a release's"
+  fi
   # Not through `k`, so that signals reach the process itself.
   "$klamm" --bootstrap "$bootstrap" --timeout 60 verify --topic "$topic" --duration 10m --config min.insync.replicas=2 --rejoin-seconds 0 \
-    "${places[@]}" --mark-file "$marks" --report "$report" --json "$scratch/report.json" >"$scratch/verify" 2>"$scratch/verify.log" &
+    --rate "$rate" "${places[@]}" --mark-file "$marks" --report "$report" --json "$scratch/report.json" >"$scratch/verify" 2>"$scratch/verify.log" &
   checker=$!
   until [ -n "$(leader 2>/dev/null)" ]; do
     kill -0 "$checker" 2>/dev/null || { cat "$scratch/verify.log" >&2 && exit 1; }
     sleep 0.2
   done
-  say "load: 12 partitions, 4 producers, 2,000 records/s of 1 KiB, a reader per partition and a group of three"
+  say "load: 12 partitions, 4 producers, $rate records/s of 1 KiB, a reader per partition and a group of three"
   local began=$SECONDS verdict=0
   rest 5
   fault
