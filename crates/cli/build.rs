@@ -1,14 +1,10 @@
-//! Sets `BUILD_VERSION` to the version and commit that `klamm --version` prints, and marks an unoptimised build.
+//! Sets `BUILD_VERSION` to the version and commit that `klamm --version` prints.
 
 use std::env;
 use std::path::Path;
 use std::process::Command;
 
 fn main() {
-    println!("cargo::rustc-check-cfg=cfg(unoptimised)");
-    if env::var("OPT_LEVEL").as_deref() == Ok("0") {
-        println!("cargo::rustc-cfg=unoptimised");
-    }
     // The tests set the second name, because their nodes inherit the environment and refuse unknown KLAMM_ variables.
     let given = ["KLAMM_COMMIT", "TEST_BUILD_COMMIT"].into_iter().find_map(|name| {
         println!("cargo::rerun-if-env-changed={name}");

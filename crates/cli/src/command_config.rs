@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
@@ -38,6 +38,10 @@ impl From<OsString> for CommandConfig {
 }
 
 impl CommandConfig {
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// The brokers that the file lists. An unreadable file lists none, and [`Self::security`] reports the error before
     /// any connection is made.
     pub fn bootstrap(&self) -> Option<&str> {
@@ -67,9 +71,27 @@ impl CommandConfig {
 
 /// Reads the security settings as Kafka's tools do, which also take a login and a truststore from Java's options.
 pub fn security(text: &str) -> Result<Security, PropertiesError> {
-    klamm_security::print_warnings_with(|warning| output::note(format_args!("warning: {warning}")));
+    print_warnings();
     let java_options = ["JAVA_TOOL_OPTIONS", "KAFKA_OPTS"].map(|name| std::env::var(name).unwrap_or_default());
     Security::from_properties_and_java_options(text, &java_options.join(" "))
+}
+
+/// Sends the warnings about security settings to standard error.
+pub fn print_warnings() {
+    klamm_security::print_warnings_with(|warning| output::note(format_args!("warning: {warning}")));
+}
+
+/// Whether a client property belongs to TLS or the login.
+pub fn is_about_security(key: &str) -> bool {
+    let prefixes = [
+        "security.",
+        "ssl.",
+        "sasl.",
+        "config.providers",
+        "enable.ssl.",
+        "https.ca.",
+    ];
+    prefixes.iter().any(|prefix| key.starts_with(prefix))
 }
 
 /// Returns the brokers in the form of `--bootstrap`. Kafka's clients also accept a prefix such as `SASL_SSL://`.

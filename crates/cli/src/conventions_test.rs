@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{Arg, ArgMatches, Command, Parser};
 use klamm_client::TopicPartition;
 use klamm_client::admin::PlanRate;
 use klamm_security::Principal;
 
-use crate::examples::runnable;
+use crate::access::{self, Access};
+use crate::examples::{runnable, shown, words};
 
 /// A command whose name starts with one of these words can destroy something.
 const DESTRUCTIVE: &str = "abort alter balance delete discard failover move promote recopy recover remove replay reset \
@@ -55,6 +56,24 @@ fn destructive_commands_take_both_preview_flags() {
             assert!(conflicts.iter().any(|arg| arg.get_id() == "dry_run"), "{name}");
         }
     });
+}
+
+#[test]
+fn destructive_commands_name_their_profile() {
+    let mut silent = Vec::new();
+    each_command(|name, command| {
+        if has_flag(command, "dry-run") {
+            let example = crate::Arguments::try_parse_from(words(&shown(command)[0])).unwrap();
+            if access::of(&example.command) != Access::Changes {
+                silent.push(name.to_owned());
+            }
+        }
+    });
+    // These commands change only local files.
+    assert_eq!(
+        silent,
+        ["quorum recover", "set-aside discard", "profile alter", "profile delete"]
+    );
 }
 
 #[test]

@@ -60,7 +60,7 @@ pub fn section(examples: &[Example]) -> StyledStr {
 }
 
 #[cfg(test)]
-pub use tests::{check, runnable, shown};
+pub use tests::{check, runnable, shown, words};
 
 #[cfg(test)]
 mod tests {
@@ -88,7 +88,7 @@ mod tests {
     }
 
     /// Splits a command as a shell would, but understands only single quotes, a pipe into it and a final `>`.
-    fn words(line: &str) -> Vec<&str> {
+    pub fn words(line: &str) -> Vec<&str> {
         let line = line.split_once(" | ").map_or(line, |(_, command)| command);
         let line = line.split_once(" > ").map_or(line, |(command, _)| command);
         let parts = line.split('\'').enumerate();

@@ -2,6 +2,7 @@
 //!
 //! This file only parses and dispatches; each command has its own module.
 
+mod access;
 mod addresses;
 mod check;
 mod command_config;
@@ -17,6 +18,7 @@ mod examples;
 mod failure;
 mod format;
 mod healthcheck;
+mod help;
 mod kafka_commands;
 mod output;
 #[cfg(test)]
@@ -24,11 +26,13 @@ mod pages_test;
 mod partition_name;
 mod password;
 mod principal;
+mod profile;
 mod runtime;
 mod same_cluster;
 mod security;
 mod server;
 mod setting_checks;
+mod target;
 mod units;
 mod violations;
 mod why;
@@ -39,13 +43,17 @@ use std::process::ExitCode;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser};
 use klamm_allocator as _;
 
+use access::Access;
 use command_config::CommandConfig;
 use failure::Failure;
 use output::Format;
+use profile::Profile;
+use target::Target;
 
 /// The version and commit of this build.
 const VERSION: &str = env!("BUILD_VERSION");
@@ -65,7 +73,7 @@ struct Arguments {
 #[derive(Clone, Debug, clap::Args)]
 pub struct Common {
     /// One or more bootstrap brokers [default: bootstrap.servers in --command-config, otherwise the `klamm dev` cluster
-    /// running in this directory, otherwise localhost:9092].
+    /// in this directory, otherwise KLAMM_BOOTSTRAP or the profile, otherwise localhost:9092].
     #[arg(
         long,
         short,
@@ -79,6 +87,14 @@ pub struct Common {
     /// A Kafka client properties file with TLS and SASL settings, and optionally bootstrap.servers.
     #[arg(long, global = true, value_name = "FILE")]
     command_config: Option<CommandConfig>,
+    /// The saved cluster to use, or `none` [default: KLAMM_PROFILE, otherwise the default profile; neither applies if
+    /// another flag or this directory points to a cluster].
+    #[arg(long, global = true, value_name = "NAME")]
+    profile: Option<String>,
+    #[arg(skip)]
+    address_flag: Option<&'static str>,
+    #[arg(skip)]
+    target: Option<Target>,
     /// The output format.
     #[arg(long, short, global = true, value_enum, default_value_t)]
     output: Format,
@@ -113,11 +129,26 @@ impl Common {
             .unwrap_or_else(|| self.default_bootstrap.get_or_init(default))
     }
 
-    /// The brokers that a flag or the client properties name.
+    /// The brokers that a flag, the client properties, the profile or the variable name.
     pub fn given_bootstrap(&self) -> Option<&str> {
         self.bootstrap
             .as_deref()
             .or_else(|| self.command_config.as_ref()?.bootstrap())
+            .or_else(|| self.target.as_ref().map(Target::bootstrap))
+    }
+
+    fn selected_profile(&self) -> Option<&Profile> {
+        match self.target.as_ref()? {
+            Target::Profile(profile) => Some(profile),
+            Target::Variable(_) => None,
+        }
+    }
+
+    /// Adds the profile or the variable that applies.
+    fn with_target(&self) -> Result<Common, Failure> {
+        // The selection comes before the clone, because it reads --command-config, which may be a pipe.
+        let target = target::select(self)?;
+        Ok(Common { target, ..self.clone() })
     }
 }
 
@@ -196,6 +227,9 @@ enum Command {
     Bench(commands::bench::Command),
     /// Put load on any Kafka cluster and check that no acknowledged record is lost, duplicated or reordered.
     Verify(commands::verify::Args),
+    /// Save the addresses and logins of clusters, and switch between them.
+    #[command(subcommand)]
+    Profile(profile::Command),
     /// Create links that run this program as Kafka's commands, such as kafka-topics.sh.
     InstallKafkaCommands(kafka_commands::install::Args),
     /// Print a completion script for a shell.
@@ -208,16 +242,26 @@ enum Command {
 /// The parser for `klamm`'s own commands.
 fn parser() -> clap::Command {
     let command = kafka_commands::with_negative_numbers(Arguments::command());
-    examples::attach(command, &examples::of("klamm"))
+    help::in_groups(examples::attach(command, &examples::of("klamm")))
 }
 
 fn main() -> ExitCode {
     if let Some(code) = kafka_commands::run_if_named(std::env::args_os().collect()) {
         return code;
     }
-    let matches = parser().get_matches();
+    let matches = match parser().try_get_matches() {
+        Ok(matches) => matches,
+        Err(version) if version.kind() == ErrorKind::DisplayVersion => {
+            // The version comes first, for scripts that merge both streams. Like clap, ignore a closed pipe.
+            let _ = version.print();
+            server::warn_if_unoptimised();
+            return ExitCode::SUCCESS;
+        }
+        Err(error) => error.exit(),
+    };
     let Arguments { mut common, command } = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     common.timeout_is_explicit = matches.value_source("timeout") == Some(ValueSource::CommandLine);
+    common.address_flag = target::address_flag(&matches);
     match run(&common, command) {
         Ok(code) => code,
         Err(failure) => {
@@ -228,7 +272,32 @@ fn main() -> ExitCode {
     }
 }
 
+/// Chooses the cluster, and runs the command.
 fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
+    let announce = |common: &Common| {
+        if let Some(target) = &common.target {
+            output::note(format_args!("using {target}"));
+        }
+    };
+    match access::of(&command) {
+        Access::Local if common.profile.as_deref().is_some_and(|name| name != profile::NONE) => Err(Failure::usage(
+            "this command does not connect to a profile's cluster: leave out --profile",
+        )),
+        Access::Local | Access::Profiles => dispatch(common, command),
+        Access::Reads => {
+            let common = common.with_target()?;
+            // A forgotten profile is a likely cause of a failure.
+            dispatch(&common, command).inspect_err(|_| announce(&common))
+        }
+        Access::Changes => {
+            let common = common.with_target()?;
+            announce(&common);
+            dispatch(&common, command)
+        }
+    }
+}
+
+fn dispatch(common: &Common, command: Command) -> Result<ExitCode, Failure> {
     match command {
         Command::Server(args) => server::run(args),
         Command::Format(args) => format::run(common, &args),
@@ -241,6 +310,7 @@ fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
             clap_complete::generate(shell, &mut Arguments::command(), "klamm", &mut std::io::stdout());
             Ok(ExitCode::SUCCESS)
         }
+        Command::Profile(command) => finish(profile::run(common, command)),
         Command::Topic(command) => runtime::block_on(commands::topic::run(common, command)),
         Command::SetAside(command) => runtime::block_on(commands::set_aside::run(common, command)),
         Command::Produce(args) => runtime::block_on(commands::produce::run(common, args)),

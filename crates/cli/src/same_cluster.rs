@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::commands::{client_config, security};
 use crate::failure::Failure;
+use crate::target::Target;
 use crate::why::SECOND_ANSWER_MAX;
 use crate::{Common, output};
 
@@ -28,6 +29,8 @@ pub struct SameCluster {
     config: ClientConfig,
     security: Security,
     is_bootstrap_given: bool,
+    /// The flag, variable or profile that names the brokers.
+    source: String,
 }
 
 impl SameCluster {
@@ -38,6 +41,7 @@ impl SameCluster {
             config: client_config(common),
             security: security(common)?,
             is_bootstrap_given: common.given_bootstrap().is_some(),
+            source: common.target.as_ref().map_or("--bootstrap".to_owned(), Target::source),
         })
     }
 
@@ -48,11 +52,12 @@ impl SameCluster {
             return Ok(());
         };
         if let Ok(Ok(client)) = timeout(BROKERS_MAX, self.connect()).await {
-            return compare(&client, &found, "--http HOST:PORT");
+            return self.compare(&client, &found, "--http HOST:PORT");
         }
         if self.is_bootstrap_given {
             output::note(format_args!(
-                "warning: no broker of --bootstrap confirms that cluster {id} at {address} is the right one"
+                "warning: no broker of {} confirms that cluster {id} at {address} is the right one",
+                self.source
             ));
         }
         Ok(())
@@ -74,7 +79,7 @@ impl SameCluster {
         } else {
             timeout(BROKERS_MAX, self.connect()).await.ok().and_then(Result::ok)
         };
-        client.map_or(Ok(()), |client| compare(&client, &found, "--registry URL"))
+        client.map_or(Ok(()), |client| self.compare(&client, &found, "--registry URL"))
     }
 
     async fn connect(&self) -> Result<Client, MetadataError> {
@@ -111,16 +116,17 @@ impl SameCluster {
         }
         None
     }
-}
 
-fn compare(client: &Client, found: &[(&str, String)], flag: &str) -> Result<(), Failure> {
-    if let Some(wanted) = client.cluster().cluster_id.as_deref()
-        && let Some((address, other)) = found.iter().find(|(_, id)| id != wanted)
-    {
-        return Err(Failure::usage(format!(
-            "the HTTP port belongs to cluster {other} at {address}, but --bootstrap names cluster {wanted}; give that \
-             cluster's port with {flag}"
-        )));
+    fn compare(&self, client: &Client, found: &[(&str, String)], flag: &str) -> Result<(), Failure> {
+        if let Some(wanted) = client.cluster().cluster_id.as_deref()
+            && let Some((address, other)) = found.iter().find(|(_, id)| id != wanted)
+        {
+            return Err(Failure::usage(format!(
+                "the HTTP port belongs to cluster {other} at {address}, but {} names cluster {wanted}; give that \
+                 cluster's port with {flag}",
+                self.source
+            )));
+        }
+        Ok(())
     }
-    Ok(())
 }

@@ -13,6 +13,7 @@ use anyhow::Context;
 use klamm_broker::access::AccessMode;
 use klamm_broker::data_threads::DataThreads;
 use klamm_kafka::{Bound, BoundListener};
+use klamm_node::binary::IS_UNOPTIMISED;
 use klamm_node::config::{Loaded, NodeConfig, Role};
 use klamm_node::{AdvertisedListener, Clients, Node, Runtimes};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -35,8 +36,9 @@ const START_REST_MAX: Duration = Duration::from_secs(5);
 /// leader, while a connection that just ends leaves them to look for it.
 const FAREWELL: Duration = Duration::from_millis(100);
 
-pub const UNOPTIMISED: &str = "this build is not optimised, so it is several times slower than a release; for benchmarks and production, use \
-    `cargo build --release -p klamm`, or set DEPLOY_PROFILE=release for pip, npm and Compose";
+const UNOPTIMISED: &str = "this binary is unoptimised, so it is several times slower than a release";
+pub const OPTIMISE: &str = "for benchmarks and production, use `cargo build --release -p klamm`, or set \
+    DEPLOY_PROFILE=release for pip, npm and Compose";
 
 /// From 0, as for all other threads, to 19.
 const BACKGROUND_NICENESS: i32 = 10;
@@ -65,8 +67,8 @@ pub fn run(args: Args) -> Result<ExitCode, Failure> {
         crate::dev::obey()?;
     } else if klamm_os::IS_PORTABLE {
         tracing::warn!("this build is for development only: run production clusters on Linux");
-    } else if cfg!(unoptimised) {
-        tracing::warn!("{UNOPTIMISED}");
+    } else if IS_UNOPTIMISED {
+        tracing::warn!("{UNOPTIMISED}; {OPTIMISE}");
     }
     raise_open_files();
     let budgets = config.budgets();
@@ -94,6 +96,12 @@ pub fn run(args: Args) -> Result<ExitCode, Failure> {
         error: addresses::explain(failure.error, addresses.iter().map(String::as_str)),
         ..failure
     })
+}
+
+pub fn warn_if_unoptimised() {
+    if IS_UNOPTIMISED {
+        crate::output::note(format_args!("warning: {UNOPTIMISED}; {OPTIMISE}"));
+    }
 }
 
 /// The addresses that a start binds, in order.

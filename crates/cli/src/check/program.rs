@@ -48,6 +48,8 @@ impl Program {
         for (name, value) in values {
             keeper.env(format!("KLAMM_{}", name.to_uppercase()), value);
         }
+        // Neither KLAMM_BOOTSTRAP nor the user's profile may redirect a `klamm` command inside the program.
+        keeper.env(klamm_node::config::PROFILE_VARIABLE, crate::profile::NONE);
         // In a process group of its own, the keeper survives a signal to this one, and then kills the program.
         keeper.process_group(0);
         keeper

@@ -1,8 +1,9 @@
 //! `klamm doctor`: checks step by step what a client would meet when connecting from this machine, and then the
-//! cluster's disks, bucket, clocks, partitions, backups, queues, streams groups and mirrors.
+//! cluster's binaries, disks, bucket, clocks, partitions, backups, queues, streams groups and mirrors.
 //!
 //! The most common problem is that brokers advertise an address that clients cannot reach.
 
+mod binaries;
 mod clocks;
 mod storage;
 mod writes;
@@ -94,6 +95,7 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         "bootstrap",
         format!("connected to {}, cluster {}", common.bootstrap(), cluster.cluster_id),
     )];
+    findings.extend(binaries::check(&admin, &cluster.brokers).await);
     for broker in &cluster.brokers {
         findings.extend(check_broker(common, broker, &cluster.cluster_id, dial).await);
         if !broker.fenced {

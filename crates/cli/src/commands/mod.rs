@@ -17,7 +17,7 @@ pub mod group;
 pub mod log_offsets;
 pub mod mirror;
 pub mod moves;
-mod plan;
+pub mod plan;
 pub mod position;
 pub mod produce;
 pub mod quorum;
@@ -56,8 +56,11 @@ pub fn client_config(common: &Common) -> ClientConfig {
     }
 }
 
-/// TLS and login for the common flags.
+/// TLS and login from the profile or from `--command-config`.
 pub fn security(common: &Common) -> Result<Security, Failure> {
+    if let Some(profile) = common.selected_profile() {
+        return Ok(profile.security.clone());
+    }
     match &common.command_config {
         Some(config) => Ok(config.security()?),
         None => Ok(Security::default()),

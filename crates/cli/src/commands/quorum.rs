@@ -182,6 +182,13 @@ pub struct BackupArgs {
     places: Places,
 }
 
+impl BackupArgs {
+    /// Whether the command reads only local files.
+    pub fn is_local(&self) -> bool {
+        self.check.is_some() || self.data_dir.is_some()
+    }
+}
+
 /// Saves the metadata, then reads the written file again and checks it.
 async fn back_up(common: &Common, args: &BackupArgs) -> Result<(), Failure> {
     if let Some(path) = &args.check {

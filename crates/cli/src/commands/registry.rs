@@ -22,7 +22,7 @@ const TOLD_MAX: u32 = 5;
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct RegistryArgs {
     /// One or more schema registry URLs, as http(s)://HOST:PORT [default: the HTTP ports of the cluster's nodes]. TLS
-    /// settings and credentials come from --command-config.
+    /// settings and credentials come from --command-config or --profile.
     #[arg(long, value_name = "URL,…")]
     registry: Option<String>,
 }

@@ -46,18 +46,9 @@ impl Settings {
         let text = properties.to_text();
         let default = ClientConfig::new(command_config::bootstrap(&text).context("--bootstrap-server is required")?);
         let security = command_config::security(&text)?;
-        let used = [
-            "bootstrap.",
-            "security.",
-            "ssl.",
-            "sasl.",
-            "config.providers",
-            "enable.ssl.",
-            "https.ca.",
-        ];
         properties
             .0
-            .retain(|key, _| !used.iter().any(|prefix| key.starts_with(prefix)));
+            .retain(|key, _| !key.starts_with("bootstrap.") && !command_config::is_about_security(key));
         let config = ClientConfig {
             client_id: properties.text("client.id", client_id),
             request_timeout: properties

@@ -32,6 +32,7 @@ use std::process::ExitCode;
 
 use self::flags::parse;
 pub use self::flags::with_negative_numbers;
+pub use self::properties::Properties;
 use crate::failure::Failure;
 use crate::output;
 use crate::runtime::block_on;

@@ -30,7 +30,12 @@ async fn a_cluster_that_is_well_gets_no_complaint() {
     ];
     klamm(&[&["--bootstrap", &bootstrap], &create[..]].concat()).good();
     let findings = doctor(&bootstrap, "json").json();
-    let findings = findings.as_array().unwrap();
+    let mut findings = findings.as_array().unwrap().clone();
+    if klamm_node::binary::IS_UNOPTIMISED {
+        let binaries = findings.remove(1);
+        assert_eq!(binaries["level"], "warning");
+        assert_eq!(binaries["text"], "brokers 1,2 run an unoptimised binary");
+    }
     // Findings about disks depend on this machine, not on the cluster.
     let is_disk = |finding: &&Value| {
         finding["subject"]

@@ -15,6 +15,7 @@ mod mirror;
 mod nodes;
 mod previews;
 mod produce;
+mod profiles;
 mod scaling;
 mod schemas;
 mod security;

@@ -48,6 +48,17 @@ fn help_shows_own_flags_then_global_flags_then_examples() {
 }
 
 #[test]
+fn the_version_warns_of_an_unoptimised_binary_on_standard_error() {
+    let done = klamm(&["--version"]);
+    let profile = program().parent().unwrap();
+    let is_unoptimised = profile.ends_with("debug") || profile.ends_with("quick");
+    for word in ["unoptimised", "--release"] {
+        assert_eq!(done.stderr.contains(word), is_unoptimised, "{done:?}");
+    }
+    assert_eq!(done.good(), format!("klamm {}\n", env!("BUILD_VERSION")));
+}
+
+#[test]
 fn wrong_words_end_with_2() {
     ends_with(&klamm(&["topic", "create"]), 2, "required");
     ends_with(

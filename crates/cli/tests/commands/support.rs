@@ -13,6 +13,13 @@ pub fn program() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_klamm"))
 }
 
+/// `klamm`, cut off from the developer's own clusters.
+pub fn command() -> Command {
+    let mut command = Command::new(program());
+    command.env("KLAMM_PROFILE", "none").env_remove("KLAMM_BOOTSTRAP");
+    command
+}
+
 /// The result of a command.
 #[derive(Debug)]
 pub struct Done {
@@ -51,13 +58,13 @@ pub fn klamm(arguments: &[&str]) -> Done {
 
 /// Runs `klamm` in this folder.
 pub fn klamm_in(folder: &Path, arguments: &[&str]) -> Done {
-    let done = Command::new(program()).current_dir(folder).args(arguments).output();
+    let done = command().current_dir(folder).args(arguments).output();
     done.unwrap().into()
 }
 
 /// Runs `klamm` with this on standard input.
 pub fn klamm_with(input: &str, arguments: &[&str]) -> Done {
-    let mut child = Command::new(program())
+    let mut child = command()
         .args(arguments)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -75,7 +82,7 @@ pub fn klamm_with(input: &str, arguments: &[&str]) -> Done {
 
 /// Starts `klamm` with nothing on standard input.
 fn start(arguments: &[&str], stdout: Stdio, stderr: Stdio) -> Child {
-    let mut command = Command::new(program());
+    let mut command = command();
     command
         .args(arguments)
         .stdin(Stdio::null())
@@ -143,9 +150,9 @@ impl Dev {
     /// Starts it with additional settings for every node.
     pub fn start_with(folder: &Path, settings: &[String]) -> Dev {
         let folder = folder.to_str().unwrap();
+        let seed = klamm_tests::seed::of_this_test().to_string();
         let settings = settings.iter().flat_map(|setting| ["--set", setting]);
         let mut arguments = vec!["dev", "--port", "0", "--in", folder, "--set", "log_level=warn"];
-        let seed = klamm_tests::seed::of_this_test().to_string();
         arguments.extend(["--thread-seed", &seed]);
         arguments.extend(settings);
         let errors = tempfile::NamedTempFile::new().unwrap();

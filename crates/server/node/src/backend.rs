@@ -111,6 +111,7 @@ impl LocalNode for NodeBackend {
             .into_iter()
             .chain(self.config.listener_entries())
             .chain(self.kafka_aliases())
+            .chain(crate::binary::entry())
             .chain(crate::set_aside::entries(self.partitions.metrics()))
             .collect()
     }

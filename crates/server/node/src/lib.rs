@@ -11,6 +11,7 @@
 
 mod backend;
 mod backup;
+pub mod binary;
 mod clocks;
 mod cluster_name;
 pub mod config;

@@ -115,9 +115,7 @@ pub struct Report {
 }
 
 pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
-    if cfg!(unoptimised) {
-        output::note(format_args!("warning: {}", crate::server::UNOPTIMISED));
-    }
+    crate::server::warn_if_unoptimised();
     let report = match command {
         Command::Produce { load, value_file } => records::produce(common, &load, value_file.as_deref()).await?,
         Command::Consume(args) => records::consume(common, &args).await?,

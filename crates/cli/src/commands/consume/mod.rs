@@ -102,6 +102,11 @@ enum Protocol {
 }
 
 impl Args {
+    /// Whether the command moves a group's offsets.
+    pub fn joins_group(&self) -> bool {
+        self.group.is_some() || self.share_group.is_some()
+    }
+
     fn origin(&self) -> Origin {
         if self.from_beginning {
             Origin::At(Start::Earliest)

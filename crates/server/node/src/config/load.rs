@@ -11,6 +11,7 @@ use super::listener::split_key;
 use super::security::check_security;
 use super::storage::may_hold_keys;
 use super::value::HIDDEN;
+use super::{BOOTSTRAP_VARIABLE, PROFILE_VARIABLE};
 
 /// Where a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,7 +155,8 @@ pub(super) fn read_given(
         }
     }
     for (name, value) in environment {
-        if let Some(key) = name.strip_prefix("KLAMM_").filter(|_| name != DEFAULT_DATA_DIR) {
+        let is_setting = ![DEFAULT_DATA_DIR, BOOTSTRAP_VARIABLE, PROFILE_VARIABLE].contains(&name.as_str());
+        if let Some(key) = name.strip_prefix("KLAMM_").filter(|_| is_setting) {
             apply(&key.to_ascii_lowercase(), value, Source::Environment)?;
         }
     }
@@ -354,6 +356,8 @@ mod tests {
         .unwrap();
         let environment = BTreeMap::from([
             ("KLAMM_LOG_LEVEL".to_owned(), "debug".to_owned()),
+            ("KLAMM_BOOTSTRAP".to_owned(), "a:1".to_owned()),
+            ("KLAMM_PROFILE".to_owned(), "production".to_owned()),
             ("PATH".to_owned(), "/bin".to_owned()),
         ]);
         let config = load(Some(&file), &environment, &flags(&[("node.id", "5")])).unwrap();

@@ -24,3 +24,8 @@ pub use klamm_kafka_settings::kafka_name;
 pub use listener::HostLimit;
 pub use load::{ConfigError, Source, example_file, load, read, separator};
 pub use security::{HttpConsole, HttpProduce, ListenerProtocol, Principals};
+
+/// Names the brokers for the command-line tools. A node ignores this variable.
+pub const BOOTSTRAP_VARIABLE: &str = "KLAMM_BOOTSTRAP";
+/// Names the profile for the command-line tools. A node ignores this variable.
+pub const PROFILE_VARIABLE: &str = "KLAMM_PROFILE";
