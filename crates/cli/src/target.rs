@@ -85,7 +85,10 @@ pub fn select(common: &Common) -> Result<Option<Target>, Failure> {
     let name = match choose(&sources).map_err(Failure::usage)? {
         Choice::Flags => None,
         Choice::Ignore { source, reason } => {
-            output::note(format_args!("note: ignoring {source}, because {reason}"));
+            let brokers = common.bootstrap();
+            output::note(format_args!(
+                "note: using {brokers} and ignoring {source}, because {reason}"
+            ));
             None
         }
         Choice::Bootstrap(bootstrap) => return Ok(Some(Target::Variable(bootstrap.to_owned()))),
@@ -156,7 +159,7 @@ fn choose<'a>(sources: &Sources<'a>) -> Result<Choice<'a>, &'static str> {
     };
     let reason = match sources.address_flag {
         Some(flag) => format!("{flag} is given"),
-        None if sources.has_dev_folder => format!("this directory has a local cluster in {DEFAULT_FOLDER}"),
+        None if sources.has_dev_folder => format!("this directory contains {DEFAULT_FOLDER}"),
         None => return choice,
     };
     Ok(Choice::Ignore { source, reason })

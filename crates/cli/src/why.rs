@@ -4,7 +4,7 @@
 //! Every node keeps the same history. All given nodes are asked at once, and the answer with the latest metadata is
 //! used, because a partitioned node may be behind. Only the history of a group comes from a single node, its coordinator.
 
-use std::net::Ipv6Addr;
+use std::net::{Ipv6Addr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -299,10 +299,7 @@ impl Places {
     pub fn unchecked(&self, common: &Common) -> Result<Vec<String>, Failure> {
         Ok(match self.known(common)? {
             Some(addresses) => addresses,
-            None => {
-                let bootstrap = listed(common.bootstrap());
-                bootstrap.iter().map(|address| at_default_port(address)).collect()
-            }
+            None => default_addresses(common)?,
         })
     }
 
@@ -417,6 +414,32 @@ async fn one<T: DeserializeOwned>(client: &http::Client, address: &str, path: &s
 fn same_address(one: &str, other: &str) -> bool {
     let plain = |address: &str| address.replace("localhost:", "127.0.0.1:");
     plain(one) == plain(other)
+}
+
+/// The default HTTP port on each bootstrap host.
+///
+/// # Errors
+/// A profile's broker is on this machine. That address is often a forwarded port, and the default port then belongs to
+/// another cluster, which must not see the profile's login.
+pub fn default_addresses(common: &Common) -> Result<Vec<String>, Failure> {
+    let addresses: Vec<_> = listed(common.bootstrap())
+        .iter()
+        .map(|address| at_default_port(address))
+        .collect();
+    let mut resolved = addresses
+        .iter()
+        .filter_map(|address| address.to_socket_addrs().ok())
+        .flatten();
+    if let Some(profile) = common.selected_profile()
+        && resolved.any(|address| address.ip().is_loopback() || address.ip().is_unspecified())
+    {
+        let name = &profile.name;
+        return Err(Failure::usage(format!(
+            "profile {name} has no HTTP address, and port {HTTP_PORT} of this machine may belong to another cluster; run \
+             `klamm profile alter {name} --http HOST:PORT`"
+        )));
+    }
+    Ok(addresses)
 }
 
 /// The same host with the default HTTP port.

@@ -75,7 +75,7 @@ pub enum Command {
 pub struct Changes {
     /// The profile's name.
     name: Name,
-    /// The HTTP addresses of the nodes [default: port 7080 on the bootstrap hosts].
+    /// The HTTP addresses of the nodes [default: port 7080 on the bootstrap hosts, unless they are this machine].
     #[arg(long, value_name = "HOST:PORT,…")]
     http: Option<String>,
     /// Connect with TLS. For a private CA, add --set ssl.truststore.location=FILE.
@@ -214,6 +214,11 @@ async fn alter(common: &Common, changes: &Changes, deleted: &[String], preview: 
     }
     writer.save(name, &settings)?;
     output::note(format_args!("changed profile {name}"));
+    if common.bootstrap.is_some() && settings.without_secrets().len() > 1 {
+        output::note(format_args!(
+            "note: the new brokers get the profile's other settings; check them with `klamm profile show {name}`"
+        ));
+    }
     Ok(())
 }
 

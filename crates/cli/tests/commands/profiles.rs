@@ -168,6 +168,11 @@ fn mistakes_are_refused_and_change_nothing() {
     let expected = json!([{"name": "a", "default": false, "bootstrap": "a:1", "protocol": "PLAINTEXT", "user": null}]);
     assert_eq!(home.run("profile list -o json").json(), expected);
 
+    home.run("profile create forwarded -b localhost:1").good();
+    for command in ["schema list", "cluster why", "top --once", "quorum backup --to file"] {
+        home.refuses(&format!("--profile forwarded {command}"), "has no HTTP address");
+    }
+
     let file = home.path(".config/klamm/profiles/a.properties");
     let modes =
         [file.as_path(), file.parent().unwrap()].map(|path| path.metadata().unwrap().permissions().mode() & 0o777);

@@ -55,6 +55,10 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         client: args.places.client(common)?,
         addresses: args.places.known(common)?,
     };
+    // The collector then tries the default port of each broker, which a profile may forbid.
+    if http.addresses.is_none() {
+        crate::why::default_addresses(common)?;
+    }
     args.places
         .check(common, http.addresses.as_deref().unwrap_or_default())
         .await?;
