@@ -8,23 +8,27 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 with=docker seconds=30 share=1 report=
+misused() { echo "${0##*/}: $1" >&2; exit 2; }
 while [ $# -gt 0 ]; do
+  [[ $1 != @(--report|--seconds) || -n ${2:-} ]] || misused "$1 needs a value"
   case $1 in
   --without-docker) with=processes ;;
-  --report) report=${2:?a file} && shift ;;
-  --seconds) seconds=${2:?a number} && shift ;;
+  --report) report=$2 && shift ;;
+  --seconds) seconds=$2 && shift ;;
   --short) seconds=0 share=2 ;;
-  *) sed -n '2,3p' "scripts/${0##*/}" && sed -n '2,6p' scripts/lib/demo.sh; exit 2 ;;
+  --help | -h) sed -n '2,3s/^# //p' "scripts/${0##*/}" && sed -n '3,6s/^# //p' scripts/lib/demo.sh; exit ;;
+  *) misused "unknown argument $1; see --help" ;;
   esac
   shift
 done
-[[ $seconds =~ ^(0|[1-9][0-9]{0,8})$ ]] || { echo "--seconds needs a whole number, not '$seconds'" >&2 && exit 2; }
+[[ $seconds =~ ^(0|[1-9][0-9]{0,8})$ ]] || misused "--seconds needs a whole number, not '$seconds'"
+report=${report:-${TMPDIR:-/tmp}/$(basename "$0").html}
+[[ ! -d $report && (-w $report || (! -e $report && -w $(dirname "$report"))) ]] || misused "cannot write $report; choose another --report"
 if [ "$with" = docker ] && ! { docker version && scripts/lib/compose version; } >/dev/null 2>&1; then with=processes; fi
 
 scratch=$(mktemp -d)
 marks=$scratch/marks
 : >"$marks"
-report=${report:-${TMPDIR:-/tmp}/$(basename "$0").html}
 topic=demo-$(date +%s)
 composed=deploy/compose.yaml brokers=3
 begin=$(date +%s%N)
@@ -85,7 +89,7 @@ in_network_of() {
 }
 address_of() { docker inspect --format '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' "$(container "$1")"; }
 needs_containers() { # PURPOSE
-  [ "$with" = docker ] || { echo "this demo needs containers to $1: is dockerd running, and Compose installed?" >&2 && exit 3; }
+  [ "$with" = docker ] || { echo "this demo uses containers to $1, so it needs a running dockerd and Compose, and no --without-docker" >&2 && exit 3; }
 }
 needs_networks() { # [PROGRAM...]
   local program
