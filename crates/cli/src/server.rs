@@ -372,7 +372,8 @@ mod tests {
     fn the_limit_becomes_what_is_allowed() {
         let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
         let low = Rlimit {
-            current: Some(256),
+            // Parallel tests share this limit.
+            current: Some(1000),
             maximum,
         };
         setrlimit(Resource::Nofile, low).unwrap();

@@ -35,6 +35,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection};
 
+use crate::alone::ran_alone;
 use crate::client::{Client, Front, no_topics};
 use crate::fake::{CLUSTER, Fake};
 use crate::fetch::fetch_of;
@@ -245,6 +246,9 @@ fn is_shown(answers: &[u8]) -> bool {
 
 #[tokio::test]
 async fn mutated_requests_before_a_login_get_nowhere() {
+    if ran_alone(1024) {
+        return;
+    }
     let (mut random, rounds) = begin(ROUNDS);
     let node = node().await;
     let mut alice = node.alice().await;
@@ -306,6 +310,9 @@ async fn mutated_tls_handshakes_are_refused() {
 
 #[tokio::test]
 async fn memory_before_a_login_is_bounded() {
+    if ran_alone(4096) {
+        return;
+    }
     let node = node().await;
     let before = resident_bytes();
     let mut open = Vec::new();

@@ -9,6 +9,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::alone::ran_alone;
 use crate::client::{Front, no_topics};
 use crate::fake::Fake;
 use crate::world::{Part, World};
@@ -93,6 +94,9 @@ async fn random_bodies_behind_good_headers() {
 
 #[tokio::test]
 async fn arrays_that_announce_more_than_there_is() {
+    if ran_alone(1024) {
+        return;
+    }
     let front = front().await;
     let before = resident_bytes();
     for row in advertised::table() {
@@ -124,6 +128,9 @@ async fn arrays_that_announce_more_than_there_is() {
 
 #[tokio::test]
 async fn lengths_that_lie() {
+    if ran_alone(4096) {
+        return;
+    }
     let front = front().await;
     let before = resident_bytes();
     let mut open = Vec::new();
@@ -143,6 +150,9 @@ async fn lengths_that_lie() {
 
 #[tokio::test]
 async fn a_thousand_idle_connections() {
+    if ran_alone(4096) {
+        return;
+    }
     let front = front().await;
     let before = resident_bytes();
     let mut clients = Vec::new();

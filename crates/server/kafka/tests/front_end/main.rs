@@ -6,6 +6,7 @@
 mod access;
 mod access_needs;
 mod acls;
+mod alone;
 mod api_versions;
 mod before_login;
 mod client;
