@@ -9,6 +9,12 @@
   next
 }
 
+# unittest only counts: `OK (skipped=COUNT)`
+/^(OK|FAILED) \(/ && match($0, /skipped=[0-9]+/) {
+  for (count = substr($0, RSTART + 8) + 0; count > 0; count--) print "a unittest case: run its file with -v for the reason"
+  next
+}
+
 # Node: `﹣ TEST (1ms) # REASON`, or `ok 1 - TEST # SKIP REASON`. Node 20 also lists the tests that were not selected.
 /^ *﹣ .* # / || /^ *ok [0-9]+ - .* # SKIP/ {
   sub(/^ *(﹣|ok [0-9]+ -) /, "")

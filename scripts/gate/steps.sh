@@ -62,7 +62,7 @@ step manifests 4 needs=venv reads=deploy,tests/kubernetes,"$rust"
 run_manifests() { tests/kubernetes/run manifests; }
 
 # Uses the project as other projects do: as packages and by its git URL.
-step packages 2 reads="$rust",tests/packages
+step packages 2 reads="$rust",tests/packages,README.md
 run_packages() {
   [ -n "$quick" ] || exec tests/packages/run
   cargo package --quiet --no-verify --exclude-lockfile --allow-dirty --offline --target-dir "$target/packages" --package klamm-client
@@ -72,7 +72,7 @@ run_packages() {
 step structure 5 needs=build reads=.
 run_structure() { scripts/lib/cargo-test --test structure; }
 
-step units 378 needs=build wants=strace,namespaces,tun,fuse,java reads="$rust",.config,deploy,docs/reference
+step units 378 needs=build wants=strace,namespaces,tun,fuse,java reads="$rust",.cargo,.config,deploy,docs/reference
 run_units() {
   # Under nextest, a test that shares a cluster with others of its executable exits without removing the cluster's data.
   TMPDIR=$(mktemp -d)

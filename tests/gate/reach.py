@@ -8,11 +8,11 @@ from itertools import pairwise
 from posixpath import basename, dirname, normpath
 
 # Tests that another test runs in a copy of their folder.
-NESTED = ("docs/examples/", "tests/packages/python/", "tests/packages/node/", "tests/testcontainers/node/")
+NESTED = ("tests/packages/python/", "tests/packages/node/", "tests/testcontainers/node/")
 # Programs that no step runs: measurements and comparisons, the checks of a release, and tools that write files.
 OTHER_ENTRIES = ["scripts/prove", "scripts/release", "tests/console/screenshot", "tests/upgrade/write-data"]
 PYTHON_TEST = re.compile(r"^ *(async )?def test_", re.MULTILINE)
-OTHER_TEST = re.compile(r"\.test\.\w+$|_test\.(go|yml)$")
+OTHER_TEST = re.compile(r"\.(test|spec)\.\w+$|_test\.(go|yml)$")
 RUST_TEST = re.compile(r"#\[(?:tokio::)?test\b.*?\bfn (\$?\w+)", re.DOTALL)
 RUST_MODULE = re.compile(r"( *)(?:pub\S* )?mod (\w+)(;| \{)")
 
@@ -97,7 +97,7 @@ def holds(expression, term, is_true):
 
 def unreached_python(path, text, commands):
     if ["python3", path] in commands and "unittest.main()" in text:
-        return []
+        return [f"{path}::{name}" for name in re.findall(r"(?m)^def (test_\w+)", text)]
     runs = [command[at + 1 :] for command in commands for at, word in enumerate(command) if word.endswith("pytest")]
     runs = [arguments for arguments in runs if collects(arguments, path)]
     if not runs:

@@ -128,6 +128,7 @@ def test_every_kind_of_skip_counts_even_if_the_step_does_not_run_again(gate):
         "\ufe63 another page (0.1ms) # test name does not match pattern",
         "ok 3 - a unit # SKIP no clock",
         "-- a demo: skipped, only root can play it",
+        "OK (skipped=1)",
     ]
     gate.write("printed", "\n".join(printed))
     rust = "cd /; echo 'ring::writes: no io_uring' >>\"$TEST_SKIPS\""
@@ -142,8 +143,9 @@ def test_every_kind_of_skip_counts_even_if_the_step_does_not_run_again(gate):
             "a page: no screen",
             "a unit: no clock",
             "a demo: only root can play it",
+            "a unittest case: run its file with -v for the reason",
         ]
-        assert gate.output.endswith("\n1 passed, 0 failed, 8 skipped\n")
+        assert gate.output.endswith("\n1 passed, 0 failed, 9 skipped\n")
     for reason, status in (("no JDK", 1), ("no IPv6", 0)):
         gate.write("body", f"echo 'a test: skipped, {reason}'")
         assert gate.run("scripted", CI="true")[0] == status

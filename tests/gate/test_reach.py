@@ -32,6 +32,8 @@ def test_forgotten_files_and_tests_that_every_selection_leaves_out_are_found(fil
         "tests/lost/run": "#!/usr/bin/env bash\n",
         "tests/runbooks/lost_runbook.py": "",
         "tests/console/lost.test.js": "",
+        "crates/server/console/web/src/lost.spec.ts": "",
+        "docs/examples/test_lost.py": PYTHON,
         "crates/server/console/web/src/deeper/lost.test.ts": "",
         "crates/lost/src/undeclared.rs": RUST,
         "crates/lost/tests/ignored.rs": f"#[ignore]\n{RUST}",

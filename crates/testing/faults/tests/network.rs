@@ -46,7 +46,7 @@ fn main() -> anyhow::Result<()> {
             std::env::var_os("CI").is_none(),
             "the network cannot be tested: {error:#}"
         );
-        println!("skipped: {error:#}");
+        klamm_tests::skip(&format!("{error:#}"));
         return Ok(());
     }
     let measured: &[(&str, Story)] = &[("measure", measure)];
