@@ -18,7 +18,7 @@ const ROOMS: &[&str] = &[
     "space",
     "access",
     "published_image",
-    "lobby",
+    "pending_connections",
     "closing",
     "connection_limit",
     "grpc",

@@ -60,10 +60,8 @@ async fn replay(Extension(client): Extension<Client>, Posted(wanted): Posted<Rep
     let known = must_exist(&client, &topic).await?;
     let known: BTreeSet<i32> = known.partitions.iter().map(|partition| partition.partition).collect();
     if let Some(position) = records.iter().find(|position| !known.contains(&position.partition)) {
-        return Err(Refusal::not_found(format!(
-            "{topic} has no partition {}",
-            position.partition
-        )));
+        let partition = position.partition;
+        return Err(Refusal::not_found(format!("{topic} has no partition {partition}")));
     }
     // People see the newest first. Sent in that order, old values would win.
     records.sort_unstable_by_key(|position| (position.partition, position.offset.0));

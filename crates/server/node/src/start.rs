@@ -182,11 +182,7 @@ impl Starting {
         };
         // Before the controller's store is opened: on a full disk, the store may need the space of the reserve.
         let space = opened.is_none().then(|| self.watch_disk()).transpose()?;
-        let controller = if self.config.has_role(Role::Controller) {
-            Some(Controller::start(self.controller_config()).await?)
-        } else {
-            None
-        };
+        let controller = self.start_controller().await?;
         let (stop_grpc, stopping) = watch::channel(false);
         let (coordinators, front_end) = (Started::default(), FrontEnd::default());
         let partitions = opened.as_ref().map(|(partitions, _)| partitions);
@@ -238,6 +234,13 @@ impl Starting {
             clocks: self.clocks,
             shared_metrics,
         })
+    }
+
+    async fn start_controller(&self) -> Result<Option<Controller>, StartError> {
+        if !self.config.has_role(Role::Controller) {
+            return Ok(None);
+        }
+        Ok(Some(Controller::start(self.controller_config()).await?))
     }
 
     fn controller_client(&self) -> Result<ControllerClient, StartError> {

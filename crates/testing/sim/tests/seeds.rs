@@ -135,7 +135,7 @@ fn tiers_and_disks_survive_unclean_elections_and_quorum_recoveries() {
         mirroring: Some(Switch::Off),
         ..Options::default()
     };
-    let outcomes = outcomes([0, 1, 2, 4, 5, 14, 20].into_iter(), options);
+    let outcomes = outcomes([0, 1, 2, 4, 5, 14, 20, 38].into_iter(), options);
     for outcome in &outcomes {
         let seed = outcome.plan.seed;
         assert_eq!(

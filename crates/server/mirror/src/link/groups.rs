@@ -102,10 +102,8 @@ impl Groups {
             } else {
                 scope.copy(&name, known.get(&name)).await
             };
-            (
-                copied.or_else(|error| uncopied(&name, error).map(Copied::omitting)),
-                name,
-            )
+            let copied = copied.or_else(|error| uncopied(&name, error).map(Copied::omitting));
+            (copied, name)
         });
         let copies: Vec<_> = copies.buffer_unordered(CONCURRENCY).collect().await;
         for (copied, name) in copies {

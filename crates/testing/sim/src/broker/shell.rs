@@ -82,6 +82,7 @@ impl World {
     }
 
     fn perform(&mut self, here: &mut Here<'_>, effect: Effect) -> Option<Event> {
+        let mut truncate = |truncation| here.own.truncations.ask(LogJob::Truncation(truncation));
         match effect {
             Effect::Append {
                 append,
@@ -97,15 +98,9 @@ impl World {
             Effect::Throttle(throttle, message) => self.use_throttle(here, throttle, message),
             Effect::SetUnflushedMark => return Some(set_mark(&here.own.log).unwrap_or_else(mark_failed)),
             Effect::RemoveUnflushedMark => return Some(remove_mark(&here.own.log).unwrap_or_else(mark_failed)),
-            Effect::Truncate { to } => here.own.truncations.ask(LogJob::Truncation(Truncation::To(to))),
-            Effect::RestartLog { at, producers } => here
-                .own
-                .truncations
-                .ask(LogJob::Truncation(Truncation::RestartAt(at, producers))),
-            Effect::RestartAtTier(start) => here
-                .own
-                .truncations
-                .ask(LogJob::Truncation(Truncation::RestartAtTier(start))),
+            Effect::Truncate { to } => truncate(Truncation::To(to)),
+            Effect::RestartLog { at, producers } => truncate(Truncation::RestartAt(at, producers)),
+            Effect::RestartAtTier(start) => truncate(Truncation::RestartAtTier(start)),
             Effect::LoadTierState => self.load_tier_state(here),
             Effect::AdvanceLogStart { to } => {
                 if self.plan.setup.mirroring {

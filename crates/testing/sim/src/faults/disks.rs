@@ -195,8 +195,7 @@ impl World {
         }
         let disk = broker.drives[own.drive].disk.clone();
         let directory = &Path::new("/").join(&*own.named.name);
-        let entries = disk.list(directory).unwrap_or_default();
-        let names = entries.into_iter().map(|entry| entry.name);
+        let names = disk.list(directory).into_iter().flatten().map(|entry| entry.name);
         let logs: Vec<String> = names.filter(|name| name.ends_with(".log")).collect();
         if logs.is_empty() {
             return;

@@ -126,7 +126,6 @@ impl Setup {
         .filter(|&(change, per_mille)| rng.per_mille(per_mille) && allows(change))
         .map(|(change, _)| change)
         .collect();
-        let one_copy_to_spare = min_insync_replicas > 1;
         let is_fixed = changes.is_empty() || changes == [Change::Unclean];
         let partitions = rng.between(1, 3) as usize;
         let mirroring = is_on(options.mirroring, seed ^ 0x3130_0000, 125);
@@ -143,7 +142,7 @@ impl Setup {
             session_timeout: rng.between(150, 400) * MS,
             slow_connections: [0, 80, 80, 400][rng.below(4) as usize],
             disk_losses_max: match durability {
-                Durability::Fsync if is_fixed => u32::from(one_copy_to_spare),
+                Durability::Fsync if is_fixed => u32::from(min_insync_replicas > 1),
                 Durability::Fsync | Durability::Replicated => 0,
             },
             changes,
