@@ -4,6 +4,7 @@ minute."""
 import json
 import os
 import random
+import resource
 import socket
 import struct
 import subprocess
@@ -12,6 +13,11 @@ import time
 
 SEED = int(os.environ.get("SEED", random.SystemRandom().randrange(1 << 32)))
 IDLE_CONNECTIONS = int(os.environ.get("IDLE_CONNECTIONS", "5000"))
+_, FILES_MAX = resource.getrlimit(resource.RLIMIT_NOFILE)
+resource.setrlimit(resource.RLIMIT_NOFILE, (FILES_MAX, FILES_MAX))
+if FILES_MAX < IDLE_CONNECTIONS + 100:
+    print(f"{IDLE_CONNECTIONS} idle connections: skipped, the hard limit is {FILES_MAX} open files")
+    IDLE_CONNECTIONS = FILES_MAX - 100
 RSS_GROWTH_MAX_MIB = 64
 cluster = json.load(open(os.path.join(os.environ["CLUSTER_DIR"], "cluster.json")))
 print(f"seed {SEED}")
