@@ -201,6 +201,14 @@ bugs! {
     ForgetKeylessRecords "forget-keyless-records";
     /// Tiering: a leader continues another replica's objects although its own log lacks their tombstones.
     KeepOutdatedObjects "keep-outdated-objects";
+    /// Controller: after a total outage, the first eligible replica leads without a comparison of the logs.
+    TrustOldSnapshot "trust-old-snapshot";
+    /// Log: a missing first segment counts as deleted.
+    TakeAbsenceForDeletion "take-absence-for-deletion";
+    /// Log: the index of aborted transactions is used without a check of its checksum.
+    TrustAbortIndex "trust-abort-index";
+    /// Buckets: a cluster deletes objects although the bucket shows another writer.
+    IgnoreSecondWriter "ignore-second-writer";
 }
 
 /// Whether the current thread should behave as if it had this bug.

@@ -51,6 +51,9 @@ pub const VERIFIED_BACKUPS_LEVEL: u32 = LOG_REPORTS_LEVEL;
 /// From this level on, every broker applies the topic settings for schema validation.
 pub const VALIDATION_LEVEL: u32 = LOG_REPORTS_LEVEL;
 
+/// From this level on, the cluster checks a replica's log against the other replicas, and a bucket against the metadata.
+pub const INTEGRITY_LEVEL: u32 = 11;
+
 /// A metadata level, and what it adds to the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {
@@ -110,6 +113,10 @@ pub const LEVELS: &[Level] = &[
         number: LOG_REPORTS_LEVEL,
         adds: "unclean elections that compare logs, the replacement of unreachable leaders, packed and verified \
                backups, restores of one topic, and schema validation",
+    },
+    Level {
+        number: INTEGRITY_LEVEL,
+        adds: "elections that compare logs after a total outage, and the detection of a bucket's second writer",
     },
 ];
 
