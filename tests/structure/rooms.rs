@@ -44,6 +44,7 @@ const ROOMS: &[&str] = &[
     "partitions/state/produce_trace",
     "partitions/state/replies",
     "partitions/state/roles",
+    "partitions/state/scrubbing",
     "partitions/state/share_call",
     "partitions/state/shares",
     "partitions/state/slow_log",
@@ -64,6 +65,7 @@ const ROOMS: &[&str] = &[
     "partitions/metadata",
     "partitions/read",
     "partitions/share",
+    "partitions/scrub",
     "partitions/upkeep",
     // The task that owns partitions.
     "partitions/worker",

@@ -5,8 +5,8 @@
 
 use crate::Command;
 use crate::commands::{
-    acl, backup, bench, bucket, cluster, config, deadletter, group, mirror, plan, quorum, quota, schema, set_aside,
-    topic, transaction, user,
+    acl, backup, bench, bucket, cluster, config, deadletter, group, mirror, plan, quorum, quota, schema, scrub,
+    set_aside, topic, transaction, user,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +49,7 @@ pub fn of(command: &Command) -> Access {
         Command::Quorum(command) => of_quorum(command),
         Command::Quota(command) => of_quota(command),
         Command::Schema(command) => of_schema(command),
+        Command::Scrub(command) => of_scrub(command),
         Command::SetAside(command) => of_set_aside(command),
         Command::Topic(command) => of_topic(command),
         Command::Transaction(command) => of_transaction(command),
@@ -179,6 +180,14 @@ fn of_schema(command: &schema::Command) -> Access {
     match command {
         C::List { .. } | C::Show { .. } | C::Check(_) => Reads,
         C::Register(_) | C::Delete(_) => Changes,
+    }
+}
+
+fn of_scrub(command: &scrub::Command) -> Access {
+    use scrub::Command as C;
+    match command {
+        C::Status(_) => Reads,
+        C::Run { .. } | C::GiveUp(_) => Changes,
     }
 }
 

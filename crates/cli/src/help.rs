@@ -18,7 +18,10 @@ const GROUPS: [(&str, &[&str]); 7] = [
         ],
     ),
     ("Clusters", &["cluster", "quorum", "config", "doctor", "top"]),
-    ("Copies and recovery", &["mirror", "backup", "bucket", "set-aside"]),
+    (
+        "Copies and recovery",
+        &["mirror", "backup", "bucket", "scrub", "set-aside"],
+    ),
     ("Access control", &["user", "acl", "quota", "security"]),
     ("Nodes", &["server", "format", "healthcheck"]),
     (

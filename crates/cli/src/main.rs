@@ -212,6 +212,9 @@ enum Command {
     /// Describe and change the controller quorum.
     #[command(subcommand)]
     Quorum(commands::quorum::Command),
+    /// Find and repair damage in the brokers' logs.
+    #[command(subcommand)]
+    Scrub(commands::scrub::Command),
     /// List, export and discard the records that a broker has set aside instead of deleting them.
     #[command(subcommand)]
     SetAside(commands::set_aside::Command),
@@ -312,6 +315,7 @@ fn dispatch(common: &Common, command: Command) -> Result<ExitCode, Failure> {
         }
         Command::Profile(command) => finish(profile::run(common, command)),
         Command::Topic(command) => runtime::block_on(commands::topic::run(common, command)),
+        Command::Scrub(command) => runtime::block_on(commands::scrub::run(common, command)),
         Command::SetAside(command) => runtime::block_on(commands::set_aside::run(common, command)),
         Command::Produce(args) => runtime::block_on(commands::produce::run(common, args)),
         Command::Consume(args) => runtime::block_on(commands::consume::run(common, args)),

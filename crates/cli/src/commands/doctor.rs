@@ -5,6 +5,7 @@
 
 mod binaries;
 mod clocks;
+mod scrub;
 mod storage;
 mod writes;
 
@@ -100,6 +101,7 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         findings.extend(check_broker(common, broker, &cluster.cluster_id, dial).await);
         if !broker.fenced {
             findings.extend(storage::check_disks(&admin, broker.id).await);
+            findings.extend(scrub::check(&admin, broker.id).await);
         }
     }
     let live = cluster.brokers.iter().filter(|broker| !broker.fenced);

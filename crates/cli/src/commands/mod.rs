@@ -24,6 +24,7 @@ pub mod quorum;
 pub mod quota;
 pub mod registry;
 pub mod schema;
+pub mod scrub;
 pub mod set_aside;
 mod settings_args;
 mod tiers;

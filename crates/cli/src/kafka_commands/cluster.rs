@@ -125,7 +125,14 @@ fn version_list(versions: &[ApiVersions]) -> String {
     } in versions.iter().filter(|api| {
         !matches!(
             api.name,
-            Some("ManageBackups" | "ManagePlan" | "ManageMirror" | "ManageDeletedTopics" | "UndoOffsetReset")
+            Some(
+                "ManageBackups"
+                    | "ManageScrub"
+                    | "ManagePlan"
+                    | "ManageMirror"
+                    | "ManageDeletedTopics"
+                    | "UndoOffsetReset"
+            )
         )
     }) {
         let range = if min == max {

@@ -71,6 +71,8 @@ pub enum ReplaceReason {
     SlowDisk,
     /// It was elected in an epoch that it has already led or that its log already contains.
     EpochSpent,
+    /// Readers are waiting for the repair of its log.
+    Damage,
     /// It has no follower left, and eligible replicas report that they get no records from it.
     Unreachable,
 }
@@ -324,6 +326,8 @@ pub enum Effect {
     /// Recover the log of this stopped replica as after a crash, and answer with [`crate::Event::Reopened`]. The attempt
     /// MUST fail unless the log is damaged or durably holds everything that was written.
     Reopen,
+    /// Inspect and repair the segments that reads have found damaged. There is no answer.
+    Repair,
 
     /// The role has changed to this one.
     RoleChanged {

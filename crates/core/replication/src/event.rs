@@ -446,6 +446,10 @@ pub enum Event {
     /// Answers [`crate::Effect::Reopen`]; `None` if the attempt has failed.
     Reopened(Option<Box<OpenedLog>>),
     /// A read found damage at or after `from`.
+    ReadDamaged {
+        from: Offset,
+    },
+    /// The damage at `from` will not be repaired: the log must be truncated there, and copied again.
     DamageFound {
         from: Offset,
     },

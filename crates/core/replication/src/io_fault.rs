@@ -8,6 +8,8 @@ pub enum IoFault {
     Shortage,
     /// The operating system has returned this error number.
     Os(i32),
+    /// Damage hides a part of the log that the replica needs, until the log is repaired.
+    Damage,
     Unknown,
 }
 
@@ -16,6 +18,7 @@ impl fmt::Display for IoFault {
         match self {
             IoFault::Shortage => f.write_str("the broker ran out of file descriptors or memory"),
             IoFault::Os(number) => write!(f, "disk error: {}", std::io::Error::from_raw_os_error(*number)),
+            IoFault::Damage => f.write_str("its damaged log waits for a repair; see `klamm scrub status`"),
             IoFault::Unknown => f.write_str("disk error"),
         }
     }

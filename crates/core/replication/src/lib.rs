@@ -24,6 +24,7 @@ mod log_state;
 mod mirror;
 pub mod producers;
 mod promises;
+pub mod repair;
 mod replica;
 mod stalls;
 mod throttle;

@@ -117,7 +117,7 @@ impl PartitionView {
     pub fn successors(&self, me: NodeId, reason: ReplaceReason) -> Option<Vec<(NodeId, BrokerEpoch)>> {
         match reason {
             ReplaceReason::Unreachable => isr_without(me, self.cut_off.iter().copied(), |node| self.broker_epoch(node)),
-            ReplaceReason::SlowDisk | ReplaceReason::EpochSpent => self.isr_without(me),
+            ReplaceReason::SlowDisk | ReplaceReason::EpochSpent | ReplaceReason::Damage => self.isr_without(me),
         }
     }
 
@@ -195,6 +195,8 @@ pub struct OpenedLog {
     /// The unflushed mark is set: the log may hold records that counted before they were flushed, or may have lost
     /// them. The registration must report this.
     pub unflushed_mark: bool,
-    /// The offset from which on the log is damaged, if recovery found damage below the recovery point.
+    /// Where the log ends, if it has lost flushed records at its end.
     pub damaged_from: Option<Offset>,
+    /// Damage hides the producers, so the replica begins stopped.
+    pub awaits_repair: bool,
 }

@@ -5,8 +5,10 @@ use tonic::service::Routes;
 use crate::coordinator::{PeerService, Started};
 use crate::partitions::Partitions;
 
-/// The routes for replica streams and for other brokers' requests about transactions. The servers are generic, so
+/// The routes for replica streams, repairs, and other brokers' requests about transactions. The servers are generic, so
 /// building the routes here keeps their code in this crate.
 pub fn data_routes(partitions: &Partitions, coordinators: Started) -> Routes {
-    Routes::new(partitions.replica_service()).add_service(PeerService::server(coordinators))
+    Routes::new(partitions.replica_service())
+        .add_service(partitions.repair_service())
+        .add_service(PeerService::server(coordinators))
 }

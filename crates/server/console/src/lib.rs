@@ -32,6 +32,7 @@ mod problems;
 mod quotas;
 mod reassignments;
 mod refusal;
+mod scrub;
 mod settings;
 mod share_groups;
 mod storage;
@@ -119,6 +120,7 @@ pub fn routes(console: Console) -> Router {
         .merge(group_resets::routes())
         .merge(cluster::routes())
         .merge(storage::routes())
+        .merge(scrub::routes())
         .merge(problems::routes())
         .merge(plans::routes())
         .merge(reassignments::routes())

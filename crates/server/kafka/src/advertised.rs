@@ -88,6 +88,7 @@ pub const ADVERTISED: &[ApiKey] = &[
     ApiKey::ManageDeletedTopics,
     ApiKey::UndoOffsetReset,
     ApiKey::ManageBackups,
+    ApiKey::ManageScrub,
 ];
 
 /// One row of the table of versions.
@@ -260,6 +261,7 @@ mod tests {
         (20002, 0, 0, 0),
         (20003, 0, 0, 0),
         (20010, 0, 1, 0),
+        (20020, 0, 0, 0),
     ];
 
     #[test]

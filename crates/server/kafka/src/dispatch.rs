@@ -111,6 +111,7 @@ async fn handle(client: &Client, request: &Request, served: Served) -> Answer {
         ApiKey::UpdateFeatures => api::features::update(client, request).await,
         ApiKey::ManagePlan => api::plans::manage(client, request).await,
         ApiKey::ManageMirror => api::mirrors::manage(client, request).await,
+        ApiKey::ManageScrub => api::scrub::manage(client, request).await,
         ApiKey::ManageBackups => api::backups::manage(client, request).await,
         ApiKey::AddRaftVoter => api::quorum::add_voter(client, request).await,
         ApiKey::RemoveRaftVoter => api::quorum::remove_voter(client, request).await,

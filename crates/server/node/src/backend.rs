@@ -79,6 +79,10 @@ impl Backend for NodeBackend {
         &self.mirrors
     }
 
+    fn scrub(&self) -> Option<&dyn klamm_broker::backend::Scrub> {
+        Some(self.partitions.scrub())
+    }
+
     fn backups(&self) -> Option<Arc<dyn klamm_broker::backend::Backups>> {
         self.coordinators.backups()
     }

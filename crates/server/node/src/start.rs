@@ -293,6 +293,10 @@ impl Starting {
             slow_request: Duration::from_millis(self.config.slow_request_ms),
             catch_up_disk_percent: self.config.catch_up_disk_percent,
             catch_up_bytes_per_second: self.config.catch_up_bytes_per_second_max,
+            scrub: klamm_broker::partitions::ScrubConfig {
+                bytes_per_second: self.config.scrub_bytes_per_second,
+                interval: Duration::from_millis(self.config.scrub_interval_ms),
+            },
             compaction_bytes_per_second: self.config.compaction_bytes_per_second_max,
             background_threads: budgets.background_threads,
             inbox_bytes_max: budgets.queue_bytes,

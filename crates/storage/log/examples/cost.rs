@@ -142,6 +142,7 @@ fn main() {
             RecoveryHint {
                 recovery_point: Some(point),
                 clean_stop: false,
+                ..RecoveryHint::default()
             },
         ),
         ("open, all read through and written again", RecoveryHint::default()),

@@ -3,113 +3,35 @@
 //!
 //! The log does not know which producer has an open transaction, so its owner finds the entries. The files are a cache:
 //! after a crash, [`crate::Recovery::aborted_from`] tells the owner from where to write them anew, because some were
-//! perhaps not flushed.
+//! perhaps not flushed, or fail their checksum (see `entries`).
 //!
 //! The format is Kafka's, big-endian: version i16 (0), producer id, first offset, last offset and last stable offset i64.
+
+mod entries;
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use klamm_record::AbortedTransaction;
-use klamm_types::{Offset, ProducerId};
+use klamm_types::Offset;
+use klamm_types::planted::{Bug, is_planted};
 
+pub(crate) use self::entries::{Digest, Entries};
+use self::entries::{ENTRY_SIZE, encode};
 use crate::disk::{DiskFile, OpenMode, remove_if_present};
 use crate::error::{DiskError, Failure, ReadError};
 use crate::files::{Part, SegmentFiles, disk_error};
 use crate::flush::Shared;
 use crate::log::Log;
 use crate::names;
+use crate::read::suspect_file;
 use crate::segment::Segment;
-
-const VERSION: i16 = 0;
-const ENTRY_SIZE: usize = 34;
-/// How many entries are read at once.
-const ENTRIES_READ: u64 = 1000;
-
-/// The entries in the file of one segment. There is at least one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Entries {
-    pub count: u64,
-    /// The offset of the last marker.
-    pub last: Offset,
-}
-
-impl Entries {
-    fn of(transactions: &[AbortedTransaction]) -> Option<Entries> {
-        transactions.last().map(|last| Entries {
-            count: transactions.len() as u64,
-            last: last.last_offset,
-        })
-    }
-
-    /// Whether the file of a segment begins with these entries.
-    pub fn are_in_file(self, files: &SegmentFiles) -> Result<bool, DiskError> {
-        let Some(file) = files.open_if_present(Part::TxnIndex)? else {
-            return Ok(false);
-        };
-        let size = file.size().map_err(disk_error("measuring", files, Part::TxnIndex))?;
-        let offsets = files.base()..Offset(i64::MAX);
-        Ok(self.count <= size / ENTRY_SIZE as u64 && read_checked(files, self.count, offsets)? == Some(self))
-    }
-}
+use crate::segment_list::SegmentList;
 
 /// The segments that have a transaction index, by their base offsets.
 pub(crate) type AbortedIndex = BTreeMap<Offset, Entries>;
-
-fn encode(transaction: &AbortedTransaction) -> [u8; ENTRY_SIZE] {
-    let mut entry = [0; ENTRY_SIZE];
-    entry[..2].copy_from_slice(&VERSION.to_be_bytes());
-    let numbers = [
-        transaction.producer_id.0,
-        transaction.first_offset.0,
-        transaction.last_offset.0,
-        transaction.last_stable_offset.0,
-    ];
-    for (place, number) in entry[2..].chunks_exact_mut(8).zip(numbers) {
-        place.copy_from_slice(&number.to_be_bytes());
-    }
-    entry
-}
-
-/// `None` if the entry has an unknown version.
-fn decode(entry: &[u8; ENTRY_SIZE]) -> Option<AbortedTransaction> {
-    let (version, numbers) = entry.split_first_chunk::<2>()?;
-    let number = |index: usize| Some(i64::from_be_bytes(*numbers.get(index * 8..)?.first_chunk()?));
-    (i16::from_be_bytes(*version) == VERSION).then_some(())?;
-    Some(AbortedTransaction {
-        producer_id: ProducerId(number(0)?),
-        first_offset: Offset(number(1)?),
-        last_offset: Offset(number(2)?),
-        last_stable_offset: Offset(number(3)?),
-    })
-}
-
-/// Reads entries of a segment by their numbers.
-fn read(files: &SegmentFiles, numbers: Range<u64>) -> Result<Vec<AbortedTransaction>, DiskError> {
-    let file = files.open(Part::TxnIndex)?;
-    let count = (numbers.end - numbers.start) as usize;
-    let mut bytes = vec![0; count * ENTRY_SIZE];
-    let length = file
-        .read_at(&mut bytes, numbers.start * ENTRY_SIZE as u64)
-        .map_err(disk_error("reading", files, Part::TxnIndex))?;
-    // Entries have other numbers in the new file.
-    if files.is_index_replaced() {
-        return Err(disk_error("reading", files, Part::TxnIndex)(
-            io::ErrorKind::NotFound.into(),
-        ));
-    }
-    let (entries, _) = bytes[..length].as_chunks::<ENTRY_SIZE>();
-    let entries: Vec<_> = entries.iter().map_while(decode).collect();
-    if entries.len() != count {
-        return Err(disk_error("reading", files, Part::TxnIndex)(
-            io::ErrorKind::InvalidData.into(),
-        ));
-    }
-    Ok(entries)
-}
 
 /// A segment whose batches recovery has read, because its indexes may not have been flushed.
 #[derive(Debug)]
@@ -122,57 +44,62 @@ pub(crate) struct Scanned {
     pub has_markers: bool,
 }
 
-/// Makes the index of a segment durably unusable, until it is written anew. Must come before the segment's other indexes
-/// are written: the next start takes a missing transaction index for an empty one if they are complete.
-pub(crate) fn mark_incomplete(
-    files: &SegmentFiles,
-    sync_dir: impl FnOnce() -> Result<(), DiskError>,
-) -> Result<(), DiskError> {
-    let file = files.create(Part::TxnIndex)?;
-    file.set_size(1)
-        .and_then(|()| file.sync_data())
-        .map_err(disk_error("writing", files, Part::TxnIndex))?;
-    sync_dir()
+/// Makes the index of a segment unusable until it is written anew, because a missing index counts as empty in an
+/// unlisted segment. The caller syncs the directory.
+pub(crate) fn mark_incomplete(files: &SegmentFiles) -> Result<(), DiskError> {
+    write_incomplete(&*files.create(Part::TxnIndex)?).map_err(disk_error("writing", files, Part::TxnIndex))
+}
+
+pub(crate) fn write_incomplete(file: &dyn DiskFile) -> io::Result<()> {
+    file.set_size(1).and_then(|()| file.sync_data())
 }
 
 /// Loads the indexes that were flushed. `found` are the segments that have one. Returns also the first offset from which
-/// indexes must be written anew.
+/// indexes must be written anew. The caller syncs the directory.
 pub(crate) fn recover(
     segments: &[Segment],
     scanned: &[Scanned],
     found: &[Offset],
-    remove: impl Fn(PathBuf) -> Result<(), DiskError>,
+    list: Option<&SegmentList>,
+    shared: &Shared,
 ) -> Result<(AbortedIndex, Option<Offset>), DiskError> {
     let (mut index, mut lost) = (AbortedIndex::new(), None);
     for segment in segments {
-        let is_found = found.contains(&segment.base);
-        let scanned = scanned.iter().find(|scanned| scanned.base == segment.base);
-        let is_lost = match scanned {
-            Some(scanned) => {
-                let is_marked = segment.are_indexes_durable();
-                if let Some(kept) = scanned.kept {
-                    shorten(&segment.files, kept.count)?;
-                    index.insert(segment.base, kept);
-                } else if is_found && !is_marked {
-                    segment.files.release();
-                    remove(segment.files.path(Part::TxnIndex))?;
-                }
-                scanned.has_markers || is_marked
+        let is_found = found.binary_search(&segment.base).is_ok();
+        if let Some(scanned) = scanned.iter().find(|scanned| scanned.base == segment.base) {
+            let is_marked = segment.are_indexes_durable();
+            if let Some(kept) = &scanned.kept {
+                shorten(&segment.files, kept.count)?;
+                index.insert(segment.base, kept.clone());
+            } else if is_found && !is_marked {
+                shared.directory_changed();
+                segment.files.remove(Part::TxnIndex)?;
             }
-            None if is_found => match load(segment)? {
-                Some(entries) => index.insert(segment.base, entries).is_some(),
-                None => true,
-            },
-            None => false,
+            lost = lost.or((scanned.has_markers || is_marked).then_some(scanned.from));
+            continue;
+        }
+        let listed = list
+            .and_then(|list| list.entry_of(segment))
+            .filter(|_| !is_planted(Bug::TrustAbortIndex));
+        let entries = if is_found {
+            load(segment)?
+        } else {
+            Some(Entries::default())
         };
-        if is_lost {
-            lost = lost.or(Some(scanned.map_or(segment.base, |scanned| scanned.from)));
+        match entries.filter(|entries| listed.is_none_or(|listed| listed.aborted == entries.digest())) {
+            Some(entries) if entries.count == 0 => {}
+            Some(entries) => drop(index.insert(segment.base, entries)),
+            None => {
+                shared.directory_changed();
+                mark_incomplete(&segment.files)?;
+                lost = lost.or(Some(segment.base));
+            }
         }
     }
     Ok((index, lost))
 }
 
-/// Loads an index that was flushed. `None` if it is damaged or empty.
+/// Loads an index that was flushed. `None` if it is malformed or empty.
 fn load(segment: &Segment) -> Result<Option<Entries>, DiskError> {
     let files = &segment.files;
     let file = files.open(Part::TxnIndex)?;
@@ -181,19 +108,7 @@ fn load(segment: &Segment) -> Result<Option<Entries>, DiskError> {
     if size > segment.size || size % ENTRY_SIZE as u64 != 0 {
         return Ok(None);
     }
-    read_checked(files, size / ENTRY_SIZE as u64, segment.base..segment.end)
-}
-
-/// Reads the first entries of an index. `None` unless their markers rise within `offsets`.
-fn read_checked(files: &SegmentFiles, count: u64, offsets: Range<Offset>) -> Result<Option<Entries>, DiskError> {
-    let entries = match read(files, 0..count) {
-        Err(error) if error.source.kind() == io::ErrorKind::InvalidData => return Ok(None),
-        entries => entries?,
-    };
-    let rises = entries.is_sorted_by(|one, next| one.last_offset < next.last_offset);
-    let inside = |entry: &AbortedTransaction| offsets.contains(&entry.last_offset);
-    let fits = rises && entries.iter().all(inside);
-    Ok(Entries::of(&entries).filter(|_| fits))
+    Ok(Entries::load(files, size / ENTRY_SIZE as u64)?.filter(|entries| entries.last_marker() < segment.end))
 }
 
 fn shorten(files: &SegmentFiles, count: u64) -> Result<(), DiskError> {
@@ -229,8 +144,8 @@ impl Log {
     fn write_aborted(&mut self, transactions: &[AbortedTransaction]) -> Result<(), DiskError> {
         for transaction in transactions {
             let segment = self.segment_of(transaction.last_offset);
-            let known = self.aborted.get(&segment.base).copied();
-            if known.is_some_and(|known| transaction.last_offset <= known.last) {
+            let known = self.aborted.get(&segment.base);
+            if known.is_some_and(|known| transaction.last_offset <= known.last_marker()) {
                 continue;
             }
             let count = known.map_or(0, |known| known.count);
@@ -241,11 +156,7 @@ impl Log {
             }
             file.write_at(&[IoSlice::new(&encode(transaction))], count * ENTRY_SIZE as u64)
                 .map_err(disk_error("writing", files, Part::TxnIndex))?;
-            let entries = Entries {
-                count: count + 1,
-                last: transaction.last_offset,
-            };
-            self.aborted.insert(base, entries);
+            self.aborted.entry(base).or_default().push(transaction);
         }
         Ok(())
     }
@@ -276,7 +187,7 @@ impl Log {
                 let (base, files) = (segment.base, segment.files.clone());
                 // The segment of the resume point has kept its entries below that point.
                 if let Some(kept) = self.aborted.get(&base).filter(|_| base < from) {
-                    of_segment.splice(..0, read(&files, 0..kept.count)?);
+                    of_segment.splice(..0, kept.read_all(&files)?);
                 }
                 let entries = self.replace_aborted(&files, &of_segment)?;
                 self.set_aborted(base, entries);
@@ -285,7 +196,35 @@ impl Log {
             }
         }
         self.aborted_from = None;
+        let rebuilt = self.segments[begins..]
+            .iter()
+            .filter(|segment| segment.are_indexes_durable());
+        self.store_list(|list| {
+            list.segments
+                .extend(rebuilt.map(|segment| (segment.base, self.listed(segment))))
+        })
+    }
+
+    /// Keeps a flush or a clean stop from passing off the indexes that wait for [`Log::rebuild_aborted`] as complete.
+    pub(crate) fn invalidate_unbuilt_indexes(&mut self) -> Result<(), DiskError> {
+        let Some(from) = self.aborted_from else { return Ok(()) };
+        for segment in self
+            .segments
+            .iter()
+            .filter(|segment| segment.end > from && !segment.are_indexes_durable())
+        {
+            self.shared.directory_changed();
+            mark_incomplete(&segment.files)?;
+            self.aborted.remove(&segment.base);
+            self.aborted_from = self.aborted_from.min(Some(segment.base));
+        }
         Ok(())
+    }
+
+    /// The entries of a segment's index; `None` while the index waits for [`Log::rebuild_aborted`].
+    pub(crate) fn complete_index(&self, segment: &Segment) -> Option<Entries> {
+        let is_complete = self.aborted_from.is_none_or(|from| segment.end <= from);
+        is_complete.then(|| self.aborted.get(&segment.base).cloned().unwrap_or_default())
     }
 
     /// Puts a whole index in the place of an incomplete one, durably.
@@ -323,11 +262,11 @@ impl Log {
     /// Finds the aborted transactions that overlap records from `from` on.
     pub fn aborted(&self, from: Offset) -> AbortedLookup {
         let indexes = self.aborted.range(self.segment_of(from).base..);
-        let indexes = indexes.filter(|(_, entries)| entries.last >= from);
+        let indexes = indexes.filter(|(_, entries)| entries.last_marker() >= from);
         AbortedLookup {
             from,
             indexes: indexes
-                .map(|(&base, entries)| (self.segment_of(base).files.clone(), entries.count))
+                .map(|(&base, entries)| (self.segment_of(base).files.clone(), entries.clone()))
                 .collect(),
             shared: self.shared.clone(),
             layout: self.shared.layout(),
@@ -339,10 +278,10 @@ impl Log {
         let active = self.active();
         let (base, files) = (active.base, active.files.clone());
         self.aborted.retain(|&segment, _| segment <= base);
-        let Some(entries) = self.aborted.get(&base).copied().filter(|entries| entries.last >= end) else {
+        let Some(entries) = self.aborted.get(&base).filter(|entries| entries.last_marker() >= end) else {
             return Ok(());
         };
-        let mut kept = read(&files, 0..entries.count)?;
+        let mut kept = entries.read_all(&files)?;
         kept.retain(|entry| entry.last_offset < end);
         shorten(&files, kept.len() as u64)?;
         self.set_aborted(base, Entries::of(&kept));
@@ -354,8 +293,8 @@ impl Log {
 #[derive(Debug)]
 pub struct AbortedLookup {
     from: Offset,
-    /// With the number of entries, the oldest first.
-    indexes: Vec<(Arc<SegmentFiles>, u64)>,
+    /// The oldest first.
+    indexes: Vec<(Arc<SegmentFiles>, Entries)>,
     shared: Arc<Shared>,
     layout: u64,
 }
@@ -364,45 +303,25 @@ impl AbortedLookup {
     /// The aborted transactions that overlap the records below `up_to`, in the order of their markers.
     ///
     /// # Errors
-    /// As [`Log::read`]. A damaged index is made again at the next start.
+    /// As [`Log::read`].
     pub fn run(&self, up_to: Offset) -> Result<Vec<AbortedTransaction>, ReadError> {
         self.between(self.from..up_to)
     }
 
     /// As [`AbortedLookup::run`], for a range of offsets that begins at or after the one of this search.
     pub(crate) fn between(&self, range: Range<Offset>) -> Result<Vec<AbortedTransaction>, ReadError> {
-        if self.indexes.is_empty() {
-            return Ok(Vec::new());
-        }
-        self.find(range).map_err(|error| match error.source.kind() {
-            _ if self.shared.layout() != self.layout => ReadError::Changed,
-            // Retention renames a segment's files before it removes the segment from the log.
-            io::ErrorKind::NotFound => ReadError::Changed,
-            _ => ReadError::Disk(error),
-        })
-    }
-
-    fn find(
-        &self,
-        Range {
-            start: from,
-            end: up_to,
-        }: Range<Offset>,
-    ) -> Result<Vec<AbortedTransaction>, DiskError> {
         let mut found = Vec::new();
         // A file holds the markers up to the next segment.
-        let later = self.indexes.partition_point(|(files, _)| files.base() <= from);
-        for (files, count) in &self.indexes[later.saturating_sub(1)..] {
-            let mut next = first_after(files, *count, from)?;
-            while next < *count {
-                let entries = read(files, next..(next + ENTRIES_READ).min(*count))?;
-                next += entries.len() as u64;
-                for entry in entries {
-                    if entry.first_offset < up_to {
+        let later = self.indexes.partition_point(|(files, _)| files.base() <= range.start);
+        for (files, entries) in &self.indexes[later.saturating_sub(1)..] {
+            for block in entries.read_from(files, range.start) {
+                let block = block.map_err(|error| self.explain(error, files))?;
+                for entry in block.into_iter().filter(|entry| entry.last_offset >= range.start) {
+                    if entry.first_offset < range.end {
                         found.push(entry);
                     }
                     // All transactions that ended later begin at or after this offset.
-                    if entry.last_stable_offset >= up_to {
+                    if entry.last_stable_offset >= range.end {
                         return Ok(found);
                     }
                 }
@@ -410,41 +329,24 @@ impl AbortedLookup {
         }
         Ok(found)
     }
-}
 
-/// The number of the first entry whose marker is at or after `from`.
-fn first_after(files: &SegmentFiles, count: u64, from: Offset) -> Result<u64, DiskError> {
-    let (mut low, mut high) = (0, count);
-    while low < high {
-        let middle = low + (high - low) / 2;
-        let is_before = read(files, middle..middle + 1)?
-            .iter()
-            .any(|entry| entry.last_offset < from);
-        (low, high) = if is_before { (middle + 1, high) } else { (low, middle) };
-    }
-    Ok(low)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn entries_have_kafkas_format() {
-        let transaction = AbortedTransaction {
-            producer_id: ProducerId(1),
-            first_offset: Offset(2),
-            last_offset: Offset(3),
-            last_stable_offset: Offset(4),
-        };
-        let mut entry = encode(&transaction);
-        let mut expected = [0; ENTRY_SIZE];
-        for (index, number) in [(9, 1), (17, 2), (25, 3), (33, 4)] {
-            expected[index] = number;
+    /// The transactions whose markers lie below `end`. Reads no index of a later segment.
+    ///
+    /// # Errors
+    /// As [`Log::read`].
+    pub fn ended_below(&self, end: Offset) -> Result<Vec<AbortedTransaction>, ReadError> {
+        let mut found = Vec::new();
+        for (files, entries) in self.indexes.iter().take_while(|(files, _)| files.base() < end) {
+            found.extend(entries.read_all(files).map_err(|error| self.explain(error, files))?);
         }
-        assert_eq!(entry, expected);
-        assert_eq!(decode(&entry), Some(transaction));
-        entry[1] = 1;
-        assert_eq!(decode(&entry), None, "a later version");
+        found.retain(|entry| (self.from..end).contains(&entry.last_offset));
+        Ok(found)
+    }
+
+    fn explain(&self, error: DiskError, files: &SegmentFiles) -> ReadError {
+        if self.shared.layout() != self.layout || files.is_retired() {
+            return ReadError::Changed;
+        }
+        suspect_file(error, files, files.base())
     }
 }

@@ -35,7 +35,7 @@
 //! This module does not decide when to run.
 
 mod exchange;
-mod join;
+pub(crate) mod join;
 mod judge;
 mod keys;
 mod one_pass;
@@ -53,7 +53,6 @@ use klamm_record::{Batch, BatchError, BatchHeader, DECOMPRESSED_SIZE_MAX};
 use klamm_types::{HighWatermark, Offset, Timestamp};
 
 pub use self::exchange::{CompactionOutcome, Exchanged};
-pub(crate) use self::join::finish as finish_joining;
 use self::join::joinable;
 use self::judge::Judge;
 use self::keys::{Keys, Last};
@@ -69,11 +68,11 @@ use crate::flush::Shared;
 use crate::log::Log;
 use crate::read::explain;
 use crate::scan::{BatchScan, Expected, HeaderWalk, Wait};
-use crate::segment::{ReadFault, SegmentView};
+use crate::segment::{ReadFault, Segment, SegmentView};
 
 /// How many bytes are read between two pauses, and written and synced at once. If a whole segment were synced at its end,
 /// the writes of everybody else would wait behind it for seconds.
-const CHUNK_BYTES: usize = 1 << 20;
+pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 /// What the system reads along with the header of a large batch, about.
 const READ_AHEAD_BYTES: usize = 128 << 10;
 
@@ -126,7 +125,7 @@ fn segments_to_compact(closed: &[SegmentSummary], bounds: Bounds, rules: &Compac
 #[derive(Debug)]
 pub struct CompactionJob {
     shared: Arc<Shared>,
-    revision: u64,
+    revision: (u64, u64),
     layout: u64,
     disk: Arc<dyn Disk>,
     dir: Arc<Path>,
@@ -149,7 +148,7 @@ const NEW_BYTES_MAX: u64 = 4 << 30;
 pub struct CompactedTo {
     /// The log is compacted below this offset once the files are exchanged.
     pub offset: Offset,
-    revision: u64,
+    revision: (u64, u64),
     /// The oldest first.
     rewritten: VecDeque<Rewritten>,
     /// What has been exchanged already.
@@ -159,13 +158,25 @@ pub struct CompactedTo {
 }
 
 impl Log {
+    /// Below this offset, no key has an older record. 0 if the log is not compacted.
+    pub fn compacted_offset(&self) -> Offset {
+        Some(self.compacted_to)
+            .filter(|&offset| offset > self.first_segment_base())
+            .unwrap_or_default()
+    }
+
+    /// Whether compaction may have rewritten a segment.
+    pub(crate) fn is_compacted(&self, segment: &Segment) -> bool {
+        segment.base < self.compacted_to.max(self.recopy_offset()).min(self.active().base)
+    }
+
     /// Prepares a compaction run, if the topic is compacted and a run is worthwhile. The caller must make sure that
     /// only one runs at a time, and that all transactions with records below `stable` have ended: it is the last stable
     /// offset, or the high watermark if nobody writes in transactions.
     pub fn start_compaction(&self, now: Timestamp, stable: HighWatermark) -> Option<CompactionJob> {
         let rules = self.config.compaction.clone()?;
         // Aborted records must not count as committed ones.
-        if self.failure().is_some() || self.aborted_from.is_some() {
+        if self.failure().is_some() || self.aborted_from.is_some() || self.needs_repair() {
             return None;
         }
         let (_, closed) = self.segments.split_last()?;
@@ -189,7 +200,7 @@ impl Log {
         let count = segments_to_compact(&summaries, bounds, &rules);
         (count > 0).then(|| CompactionJob {
             shared: self.shared.clone(),
-            revision: self.shared.revision(),
+            revision: self.shared.content_revision(),
             layout: self.shared.layout(),
             disk: self.disk.clone(),
             dir: self.dir.clone(),
@@ -242,7 +253,7 @@ impl CompactionJob {
             dir: self.dir.clone(),
         };
         // After a truncation or release, the result would be discarded anyway.
-        let go_on = |bytes| go_on(bytes) && self.revision == self.shared.revision();
+        let go_on = |bytes| go_on(bytes) && self.revision == self.shared.content_revision();
         match self.rewrite_all(&go_on, &mut done) {
             Ok(()) => Ok(done),
             Err(error) => {

@@ -26,11 +26,14 @@ mod pool;
 mod real;
 mod shortage;
 pub mod sim;
+mod unreadable;
 
 pub use pool::PooledDisk;
 pub use real::RealDisk;
 pub use shortage::is_shortage;
 pub use sim::SimDisk;
+pub use unreadable::read_checked_file;
+pub(crate) use unreadable::{Source, is_unreadable, read_around_errors};
 
 /// The alignment of direct writes, and the unit in which file systems allocate space.
 pub(crate) const BLOCK: usize = 4096;
@@ -169,6 +172,11 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Like [`DiskFile::read_at`], but MUST NOT wait for the device: `None` if it would have to. May read less than
     /// requested if only the first part is in memory.
     fn read_at_nowait(&self, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>>;
+
+    /// Like [`DiskFile::read_at`], but asks the device even for cached bytes, where the system allows.
+    fn read_uncached(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.read_at(buffer, position)
+    }
 
     /// Like [`DiskFile::read_at`], into new memory. A real file does not zero that memory first.
     fn read_to_vec(&self, size: usize, position: u64) -> io::Result<Vec<u8>> {

@@ -7,6 +7,7 @@
 use std::ops::Range;
 use std::path::Path;
 
+use klamm_record::Batch;
 use klamm_types::{EpochStart, EpochStarts, LeaderEpoch, Offset};
 
 use crate::disk::{Disk, write_atomically};
@@ -40,6 +41,36 @@ impl EpochCache {
         let begun = self.entries().partition_point(|entry| entry.start <= offsets.start);
         let rest = &self.entries()[begun.saturating_sub(1)..];
         &rest[..rest.partition_point(|entry| entry.start < offsets.end)]
+    }
+
+    /// Like [`EpochCache::within`], but the first epoch begins no earlier than the offsets.
+    pub fn clipped(&self, offsets: Range<Offset>) -> Vec<EpochStart> {
+        let clip = |entry: &EpochStart| EpochStart {
+            start: entry.start.max(offsets.start),
+            ..*entry
+        };
+        self.within(offsets.clone()).iter().map(clip).collect()
+    }
+
+    /// Takes the epochs at these offsets from `new`.
+    pub fn replace(&mut self, offsets: Range<Offset>, new: &EpochCache) {
+        let before = self.entries().iter().filter(|entry| entry.start < offsets.start);
+        let after = self.clipped(offsets.end..Offset(i64::MAX));
+        let all = before.chain(new.entries()).chain(&after);
+        let starts = all.map(|entry| (entry.epoch, entry.start)).collect();
+        self.version += u64::from(self.starts != starts);
+        self.starts = starts;
+    }
+
+    /// If an epoch begins at the end of `offsets`, lets it begin at their start, and returns true.
+    pub fn extend_back(&mut self, offsets: Range<Offset>) -> bool {
+        let Some(entry) = self.entries().iter().find(|entry| entry.start == offsets.end) else {
+            return false;
+        };
+        let mut extended = EpochCache::default();
+        extended.assign(entry.epoch, offsets.start);
+        self.replace(offsets, &extended);
+        true
     }
 
     pub fn before(&self, end: Offset) -> LeaderEpoch {
@@ -91,6 +122,20 @@ impl EpochCache {
             }
         }
         (found == count).then_some(EpochCache { starts, version: 0 })
+    }
+}
+
+pub(crate) fn epoch_at(epochs: &[EpochStart], offset: Offset) -> Option<LeaderEpoch> {
+    let begun = epochs.partition_point(|entry| entry.start <= offset);
+    Some(epochs[..begun].last()?.epoch)
+}
+
+/// Corrects the leader epoch of a batch, which its checksum does not cover.
+pub(crate) fn stamped(epochs: &[EpochStart], batch: Batch) -> Batch {
+    let base = batch.base_offset();
+    match epoch_at(epochs, batch.last_offset()) {
+        Some(epoch) if epoch != batch.leader_epoch() => batch.assigned(base, epoch),
+        _ => batch,
     }
 }
 

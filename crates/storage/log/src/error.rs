@@ -73,6 +73,14 @@ pub enum DamageKind {
     Gap { expected: Offset, found: Offset },
     #[error("the leader epoch decreases from {last} to {found}")]
     FallingEpoch { last: LeaderEpoch, found: LeaderEpoch },
+    #[error("a file is missing")]
+    Missing,
+    #[error("the disk cannot read a file")]
+    Unreadable,
+    #[error("the file has {found} bytes instead of {expected}")]
+    Resized { expected: u64, found: u64 },
+    #[error("the index of aborted transactions fails its checksum")]
+    AbortIndex,
     #[error("the log ends below its recovery point {recovery_point}")]
     EndsBelowRecoveryPoint { recovery_point: Offset },
 }
@@ -132,7 +140,7 @@ pub enum FlushError {
 pub enum ReadError {
     #[error("offset {offset} is outside the log, which holds {start} to {end} (exclusive)")]
     OutOfRange { offset: Offset, start: Offset, end: Offset },
-    /// The replica is damaged, which must be reported.
+    /// The log has marked the segment as suspect, and its owner must start a repair.
     #[error("reading a damaged batch")]
     Corrupt(#[source] Damage),
     /// The log was truncated or compacted, or the segment deleted, during the read. Read again.

@@ -11,8 +11,9 @@ use std::sync::{Arc, Weak};
 use klamm_types::Offset;
 use parking_lot::Mutex;
 
+use crate::damage::{Health, Severity};
 use crate::deferred::{Caching, Deferred};
-use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::disk::{Disk, DiskFile, OpenMode, remove_if_present};
 use crate::error::DiskError;
 use crate::names;
 
@@ -44,8 +45,9 @@ pub(crate) struct SegmentFiles {
     disk: Arc<dyn Disk>,
     dir: Arc<Path>,
     base: Offset,
-    /// Compaction has put another transaction index in place of the one that belongs to these files.
-    index_replaced: AtomicBool,
+    /// The segment has left the log, so its names may be gone or belong to other files.
+    is_retired: AtomicBool,
+    pub health: Mutex<Health>,
     state: Mutex<State>,
     pub deferred: Deferred,
 }
@@ -65,7 +67,8 @@ impl SegmentFiles {
             disk,
             dir,
             base,
-            index_replaced: AtomicBool::new(false),
+            is_retired: AtomicBool::new(false),
+            health: Mutex::default(),
             state: Mutex::default(),
             deferred: Deferred::default(),
         })
@@ -75,13 +78,46 @@ impl SegmentFiles {
         self.base
     }
 
-    /// Must be called before the transaction index is replaced.
-    pub fn replace_index(&self) {
-        self.index_replaced.store(true, Ordering::Release);
+    /// MUST precede the renaming or the replacement of the files.
+    pub fn retire(&self) {
+        self.is_retired.store(true, Ordering::Release);
+        *self.health.lock() = Health::default();
     }
 
-    pub fn is_index_replaced(&self) -> bool {
-        self.index_replaced.load(Ordering::Acquire)
+    pub fn is_retired(&self) -> bool {
+        self.is_retired.load(Ordering::Acquire)
+    }
+
+    pub fn severity(&self) -> Severity {
+        self.health.lock().severity
+    }
+
+    pub fn raise(&self, severity: Severity) {
+        let mut health = self.health.lock();
+        health.severity = health.severity.max(severity);
+    }
+
+    /// Asks for an inspection after a failed read, unless the read has met a known hole at `position`.
+    pub fn suspect(&self, position: Option<u64>) {
+        let mut health = self.health.lock();
+        if !position.is_some_and(|at| health.holes.iter().any(|hole| hole.bytes.contains(&at))) {
+            health.severity = health.severity.max(Severity::Suspect);
+            health.finding = None;
+        }
+    }
+
+    /// Opens the file that has the name now, for the caller alone.
+    pub fn open_by_name(&self, part: Part) -> Result<Option<Arc<dyn DiskFile>>, DiskError> {
+        match self.disk.open(&self.path(part), OpenMode::Read) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            opened => opened.map(Some).map_err(disk_error("opening", self, part)),
+        }
+    }
+
+    /// Removes a file if it exists. The removal is not durable yet.
+    pub fn remove(&self, part: Part) -> Result<(), DiskError> {
+        self.state.lock().close(part);
+        remove_if_present(&*self.disk, &self.path(part)).map_err(disk_error("removing", self, part))
     }
 
     pub fn path(&self, part: Part) -> PathBuf {
@@ -188,4 +224,13 @@ pub(crate) fn disk_error<'a>(
         path: files.path(part),
         source,
     }
+}
+
+/// Opens an empty file. An earlier run that did not finish may have left one of the same name.
+pub(crate) fn open_empty(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>, DiskError> {
+    let file = disk
+        .open(path, OpenMode::Create)
+        .map_err(DiskError::at("opening", path))?;
+    file.set_size(0).map_err(DiskError::at("emptying", path))?;
+    Ok(file)
 }

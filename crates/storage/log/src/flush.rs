@@ -4,8 +4,8 @@
 //! raises its flushed offset. One job covers everything appended before it (group commit). The broker decides when and
 //! where jobs run.
 //!
-//! A job syncs the data and indexes of closed segments, the data of the open segment, the epochs, and the directory, in
-//! this order. Only then does it report success. A closed segment's indexes and epochs are durable before the recovery
+//! A job syncs the data and indexes of closed segments, the data of the open segment, the epochs, the directory and the
+//! segment list, in this order. Only then does it report success. A closed segment's indexes and epochs are durable before the recovery
 //! point can pass its end, because recovery does not read all of such a segment.
 
 use std::ops::Range;
@@ -26,6 +26,7 @@ use crate::files::{Part, SegmentFiles, disk_error};
 use crate::log::Log;
 use crate::resume;
 use crate::segment::Segment;
+use crate::segment_list::{ListFile, Listed};
 
 /// The revision and the end offset of the last flush job that synced a log.
 type LastSync = Option<(u64, Offset)>;
@@ -48,6 +49,10 @@ pub(crate) struct Shared {
     epochs_saved: AtomicU64,
     /// Held while the file of a resume point changes. Taken after `syncing`.
     pub resume_points: Mutex<resume::ByKind<Option<resume::Stored>>>,
+    /// Held while the list's file changes. Taken last.
+    pub list: Mutex<ListFile>,
+    /// Counts repairs.
+    pub repairs: AtomicU64,
     /// Where the log would end if its failed truncation had succeeded.
     pub failed_truncation: OnceLock<Offset>,
 }
@@ -65,6 +70,8 @@ impl Shared {
             dir_dirty: AtomicBool::new(false),
             epochs_saved: AtomicU64::new(0),
             resume_points: Mutex::default(),
+            list: Mutex::default(),
+            repairs: AtomicU64::new(0),
             failed_truncation: OnceLock::new(),
         }
     }
@@ -104,9 +111,14 @@ impl Shared {
         self.revision.load(Ordering::Acquire)
     }
 
-    /// Waits for a job that is storing a resume point.
+    /// Changes whenever batches are removed or replaced, except by compaction and retention.
+    pub fn content_revision(&self) -> (u64, u64) {
+        (self.revision(), self.repairs.load(Ordering::Acquire))
+    }
+
+    /// Waits for a job that is storing a resume point or the segment list.
     pub fn next_revision(&self) {
-        let _guard = self.resume_points.lock();
+        let _guards = (self.resume_points.lock(), self.list.lock());
         self.revision.fetch_add(1, Ordering::AcqRel);
         self.next_layout();
     }
@@ -169,6 +181,7 @@ enum PartKind {
     /// A closed segment. Its indexes are complete and are synced too, which sets `indexes_durable`.
     Sealed {
         indexes_durable: Arc<AtomicBool>,
+        listed: Box<Listed>,
     },
     Open,
 }
@@ -257,7 +270,7 @@ impl FlushJob {
             {
                 file.drop_cached(bytes.clone());
             }
-            if let PartKind::Sealed { indexes_durable } = &part.kind {
+            if let PartKind::Sealed { indexes_durable, .. } = &part.kind {
                 sync_file(&part.files, Part::Index)?;
                 sync_file(&part.files, Part::TimeIndex)?;
                 sync_file(&part.files, Part::TxnIndex)?;
@@ -275,7 +288,29 @@ impl FlushJob {
         if is_planted(Bug::FlushWithoutDirectory) {
             return Ok(syncs);
         }
-        Ok(syncs + self.shared.sync_dir(&*self.disk, &self.dir)?)
+        syncs += self.shared.sync_dir(&*self.disk, &self.dir)?;
+        // The list comes last, because a listed segment without a durable name would count as lost.
+        if self.parts.len() > 1 {
+            syncs += self.list_sealed()?;
+        }
+        Ok(syncs)
+    }
+
+    /// Enters the closed segments in the segment list, and returns the number of syncs.
+    fn list_sealed(&self) -> Result<u32, DiskError> {
+        let mut file = self.shared.list.lock();
+        file.edit(|list| {
+            for FlushPart { files, kind, .. } in &self.parts {
+                if let PartKind::Sealed { listed, .. } = kind
+                    && files.base() >= list.first_base
+                    && !files.is_retired()
+                {
+                    list.segments.insert(files.base(), Listed::clone(listed));
+                }
+            }
+        });
+        let syncs = 2 * u32::from(file.is_stale);
+        file.store(&*self.disk, &self.dir).map(|()| syncs)
     }
 }
 
@@ -298,6 +333,7 @@ impl Log {
             kind: if index < open {
                 PartKind::Sealed {
                     indexes_durable: segment.indexes_durable.clone(),
+                    listed: Box::new(self.listed(segment)),
                 }
             } else {
                 PartKind::Open

@@ -8,6 +8,7 @@
 //! * [`Log::open`] with [`RecoveryHint`] returns a log and a [`Recovery`]: what was truncated, what is damaged.
 //! * [`Log::append`], [`Log::start_flush`], [`Log::read`]: the frequent operations.
 //! * [`Log::start_compaction`]: keeps the log of a compacted topic small.
+//! * [`Log::start_scrub`], [`Log::start_rebuild`]: find damage, and replace the damaged segments.
 //! * [`Journal`]: makes small batches of many logs durable with one write.
 //! * [`Log::truncate_to`], [`Log::delete_old_segments`], [`Log::close_clean`]: the rare operations.
 //! * [`Checkpoint`], [`PartitionMetadata`], [`UnflushedMark`]: the small files beside the logs.
@@ -39,6 +40,7 @@ mod cache;
 mod compaction;
 mod config;
 mod copy;
+mod damage;
 mod deferred;
 pub mod disk;
 mod epochs;
@@ -58,6 +60,7 @@ mod retention;
 mod salvage;
 mod scan;
 mod segment;
+mod segment_list;
 mod small_files;
 mod snapshots;
 mod suffix;
@@ -74,6 +77,7 @@ pub use cache::CacheDemand;
 pub use compaction::{CompactedTo, CompactionJob, CompactionOutcome, Exchanged};
 pub use config::{CompactionRules, LogConfig};
 pub use copy::{CopyProgress, LogCopy, LogSnapshot};
+pub use damage::{DamagedSegment, Finding, Hole, Inspection, Rebuild, RebuiltSegments, Severity};
 pub use disk::{DirectoryEntry, Disk, DiskFile, EntryKind, OpenMode, PooledDisk, RealDisk, SimDisk, Space};
 pub use error::{AppendError, ChangeError, Damage, DamageKind, DiskError, Failure, FlushError, OpenError, ReadError};
 pub use excerpt::{Bookmark, Excerpt, SegmentPart};
@@ -88,9 +92,10 @@ pub use recovery::{Rebuilt, Recovery, RecoveryHint, TornTail};
 pub use resume::{ResumeError, ResumeJob, ResumeKind};
 pub use retention::{RemoveJob, Retired};
 pub use salvage::{SegmentFile, segment_files};
+pub use segment_list::{FILE as SEGMENT_LIST_FILE, LogStartJob};
 pub use small_files::{
     Checkpoint, CheckpointError, LOG_START, PartitionMetadata, PartitionMetadataError, RECOVERY_POINT, REPLICATION,
-    UnflushedMark,
+    UnflushedMark, with_checksum, without_checksum,
 };
 pub use snapshots::{ProducerSnapshot, ProducersBelow, Replay};
 pub use suffix::Suffix;

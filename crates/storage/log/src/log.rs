@@ -24,6 +24,7 @@ use crate::aborted::AbortedIndex;
 use crate::cache::WritePolicy;
 use crate::compaction::recopy::RecopyOffset;
 use crate::config::LogConfig;
+use crate::damage::Severity;
 use crate::deferred::{Allowance, Caching};
 use crate::disk::{Disk, remove_if_present};
 use crate::epochs::EpochCache;
@@ -61,6 +62,8 @@ pub struct Log {
     pub(crate) aborted_from: Option<Offset>,
     /// Offsets of the producer snapshots on the disk, rising.
     pub(crate) snapshots: Vec<Offset>,
+    /// The state of the snapshot that describes the producers of deleted records.
+    pub(crate) first_snapshot: Severity,
     pub(crate) snapshot_due: bool,
     pub(crate) resume: resume::ByKind<resume::Newest>,
     /// The log is compacted below this offset, as far as this process knows: no key has an older record there.
@@ -165,7 +168,8 @@ impl Log {
     pub fn release_files(&mut self) {
         self.tail.release();
         for segment in &self.segments {
-            if segment.end <= self.flushed {
+            // The handle may be the last way to a file that somebody has removed.
+            if segment.end <= self.flushed && segment.files.severity() == Severity::Intact {
                 segment.end_reservation();
                 segment.files.release();
             }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use klamm_types::Offset;
 
 use crate::disk::TEMPORARY_SUFFIX;
+use crate::segment_list;
 
 pub(crate) const LOG: &str = ".log";
 pub(crate) const INDEX: &str = ".index";
@@ -22,6 +23,11 @@ pub(crate) const SEGMENT_FILES: [&str; 4] = [LOG, INDEX, TIME_INDEX, TXN_INDEX];
 /// The temporary file that will replace a segment's file; see [`TEMPORARY_SUFFIX`].
 pub(crate) fn replacement(dir: &Path, base: Offset, suffix: &str) -> PathBuf {
     path(dir, base, &format!("{suffix}{TEMPORARY_SUFFIX}"))
+}
+
+/// The same for a repair, which may run beside a compaction.
+pub(crate) fn repaired(dir: &Path, base: Offset, suffix: &str) -> PathBuf {
+    replacement(dir, base, &format!("{suffix}.repair"))
 }
 
 /// The kind of a file, by its name.
@@ -43,7 +49,7 @@ pub(crate) fn path(dir: &Path, base: Offset, suffix: &str) -> PathBuf {
 }
 
 pub(crate) fn kind(name: &str) -> FileKind {
-    if name.ends_with(DELETED) || name.ends_with(TEMPORARY_SUFFIX) {
+    if name.ends_with(DELETED) || (name.ends_with(TEMPORARY_SUFFIX) && name != segment_list::FILE) {
         return FileKind::Leftover;
     }
     let Some((digits, _)) = name.split_once('.') else {

@@ -6,6 +6,7 @@
 //! The checksum covers neither the offset nor the leader epoch. A batch's offset must therefore fit one of its
 //! neighbours, and its epoch is compared with the log's epochs.
 
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -13,8 +14,10 @@ use bytes::Bytes;
 use klamm_record::{BatchError, BatchHeader, CheckRules, HEADER_SIZE, split_first};
 use klamm_types::{EpochStart, Offset};
 
+use crate::disk::is_unreadable;
+use crate::epochs::epoch_at;
 use crate::error::{Damage, DamageKind, DiskError, ReadError};
-use crate::files::Part;
+use crate::files::{Part, SegmentFiles, disk_error};
 use crate::flush::Shared;
 use crate::log::Log;
 use crate::scan::{Expected, HeaderWalk, ScanError, Wait};
@@ -45,6 +48,8 @@ pub struct ColdRead {
     max_bytes: usize,
     up_to: Offset,
     fails_if_changed: bool,
+    /// An older version of the file could hold deleted keys.
+    checks_size: bool,
 }
 
 /// The position and header of a batch.
@@ -77,9 +82,26 @@ impl Log {
         if let Some(batches) = self.tail.read(offset, max_bytes, up_to) {
             return Ok(Read::Ready(batches.trimmed(offset)));
         }
+        self.cold_read(offset, max_bytes, up_to).try_now()
+    }
+
+    /// Like [`Log::read`], for another replica's repair, which also needs the deleted records of the first segment.
+    /// `None` if no segment holds the offset.
+    pub fn read_stored(&self, offset: Offset, max_bytes: usize) -> Option<ColdRead> {
+        let held = self.first_segment_base()..self.log_end_offset();
+        held.contains(&offset)
+            .then(|| self.cold_read(offset, max_bytes, held.end).failing_if_changed())
+    }
+
+    /// Changes whenever the same offsets may get other bytes.
+    pub fn layout_version(&self) -> u64 {
+        self.shared.revision().wrapping_add(self.shared.layout())
+    }
+
+    fn cold_read(&self, offset: Offset, max_bytes: usize, up_to: Offset) -> ColdRead {
         let segment = self.segment_of(offset);
         self.touch(segment);
-        let read = ColdRead {
+        ColdRead {
             shared: self.shared.clone(),
             layout: self.shared.layout(),
             segment: segment.view(&self.config),
@@ -89,8 +111,8 @@ impl Log {
             max_bytes,
             up_to,
             fails_if_changed: false,
-        };
-        read.try_now()
+            checks_size: self.is_compacted(segment) && segment.files.health.lock().finding.is_none(),
+        }
     }
 
     /// The segment that contains `offset`; the open one for the log end.
@@ -194,6 +216,9 @@ impl ColdRead {
     /// Reads from the batch with the offset `base` on.
     fn read_from(&self, position: u64, base: Offset, wait: Wait) -> Result<BatchBytes, ReadFault> {
         let extent = self.segment.extent(position, wait)?;
+        if self.checks_size {
+            extent.check_size()?;
+        }
         let size = self.max_bytes.clamp(HEADER_SIZE, self.segment.batch_bytes_max);
         let mut bytes = extent.read_whole(position, size, wait)?;
         let first = extent.admit(
@@ -220,9 +245,9 @@ impl ColdRead {
             && header.next_offset() <= self.segment.end
             && let Some((batch, behind)) = rest.split_at_mut_checked(header.size())
         {
-            let known = self.epochs.iter().rfind(|entry| entry.start <= header.last_offset());
-            if let Some(known) = known.filter(|known| known.epoch != header.partition_leader_epoch) {
-                batch[EPOCH_BYTES].copy_from_slice(&known.epoch.0.to_be_bytes());
+            let known = epoch_at(&self.epochs, header.last_offset());
+            if let Some(epoch) = known.filter(|&epoch| epoch != header.partition_leader_epoch) {
+                batch[EPOCH_BYTES].copy_from_slice(&epoch.0.to_be_bytes());
             }
             rest = behind;
         }
@@ -285,20 +310,37 @@ pub(crate) fn locate(segment: &SegmentView, hint: Hint, offset: Offset, wait: Wa
         Hint::Position(position) => position,
         Hint::IndexFile => segment.look_up(offset, wait)?,
     };
-    if start > 0 && start < segment.size {
-        match walk_to(segment, start, offset, wait) {
+    let (front, first) = segment.front_for(offset);
+    if start > front && start < segment.size {
+        match walk_to(
+            segment,
+            Expected {
+                position: start,
+                offset: None,
+            },
+            offset,
+            wait,
+        ) {
             Err(ReadFault::Scan(ScanError::Invalid { .. })) => {
-                tracing::warn!(segment = %segment.base, %offset, "an index entry is wrong; scanning from the start");
+                tracing::debug!(segment = %segment.base, %offset, "an index entry is wrong; scanning from the start");
             }
             other => return other,
         }
     }
-    walk_to(segment, 0, offset, wait)
+    walk_to(
+        segment,
+        Expected {
+            position: front,
+            offset: Some(first),
+        },
+        offset,
+        wait,
+    )
 }
 
-fn walk_to(segment: &SegmentView, start: u64, offset: Offset, wait: Wait) -> Result<LocatedBatch, ReadFault> {
-    let (end, first) = (segment.size, (start == 0).then_some(segment.base));
-    let mut walk = HeaderWalk::new(segment.extent(start, wait)?, first, wait);
+fn walk_to(segment: &SegmentView, start: Expected, offset: Offset, wait: Wait) -> Result<LocatedBatch, ReadFault> {
+    let (end, first) = (segment.size, start.offset);
+    let mut walk = HeaderWalk::new(segment.extent(start.position, wait)?, first, wait);
     let mut expected = first;
     while let Some((position, header)) = walk.next()? {
         if header.base_offset > offset {
@@ -336,31 +378,45 @@ pub(crate) fn explain(
     segment: &SegmentView,
     offset: Offset,
 ) -> ReadError {
-    if shared.layout() != layout {
+    if shared.layout() != layout || segment.files.is_retired() {
         return ReadError::Changed;
     }
-    let disk = |act, source| DiskError {
-        act,
-        path: segment.files.path(Part::Log),
-        source,
-    };
-    match fault {
-        // Retention renames a segment's files before it removes the segment from the log.
-        ReadFault::Disk(error) if error.source.kind() == std::io::ErrorKind::NotFound => ReadError::Changed,
-        ReadFault::Disk(error) => ReadError::Disk(error),
-        ReadFault::Scan(ScanError::Io(source)) => ReadError::Disk(disk("reading", source)),
-        ReadFault::Scan(ScanError::WouldBlock) => {
-            ReadError::Disk(disk("reading without waiting", std::io::ErrorKind::WouldBlock.into()))
-        }
+    let disk = |source| disk_error("reading", &segment.files, Part::Log)(source);
+    let error = match fault {
+        ReadFault::Disk(error) => error,
+        ReadFault::Scan(ScanError::Io(source)) => disk(source),
+        ReadFault::Scan(ScanError::WouldBlock) => disk(ErrorKind::WouldBlock.into()),
         ReadFault::Scan(ScanError::Invalid {
             position,
             offset: expected,
             kind,
-        }) => ReadError::Corrupt(Damage {
-            offset: expected.map_or(offset, |expected| expected.min(offset)),
-            segment: segment.base,
-            position,
-            kind,
-        }),
-    }
+        }) => {
+            segment.files.suspect(Some(position));
+            return ReadError::Corrupt(Damage {
+                offset: expected.map_or(offset, |expected| expected.min(offset)),
+                segment: segment.base,
+                position,
+                kind,
+            });
+        }
+    };
+    suspect_file(error, &segment.files, offset)
+}
+
+/// Classifies the failed read of a file that the log has not changed. An inspection shows whether the fault lasts.
+pub(crate) fn suspect_file(error: DiskError, files: &SegmentFiles, offset: Offset) -> ReadError {
+    let kind = match error.source.kind() {
+        ErrorKind::NotFound => DamageKind::Missing,
+        ErrorKind::InvalidData => DamageKind::AbortIndex,
+        // A read may first have to write deferred batches.
+        _ if is_unreadable(&error.source) && error.act == "reading" => DamageKind::Unreadable,
+        _ => return ReadError::Disk(error),
+    };
+    files.suspect(None);
+    ReadError::Corrupt(Damage {
+        offset,
+        segment: files.base(),
+        position: 0,
+        kind,
+    })
 }

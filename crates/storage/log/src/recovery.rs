@@ -3,42 +3,45 @@
 //! Segments that end below the recovery point were flushed with their indexes, so only their ends are checked. From the
 //! segment that contains the recovery point on, every batch above the resume point (see `resume`) is read and checked. If
 //! an invalid batch is above the recovery point, a write was interrupted, and the log is truncated there. If it is below,
-//! flushed bytes have changed. This is damage: no batch is modified, and the replica must report it. After a clean stop,
+//! flushed bytes have changed. This is damage, and no batch is modified: it is a hole if intact batches follow (see
+//! `holes`), and otherwise ends the log. After a clean stop,
 //! only the ends of all segments are checked. Batches above the recovery point are written again, because otherwise a
 //! later sync would prove nothing (see `load`).
 //!
 //! What a damaged replica does next is decided elsewhere.
 
+mod epochs;
+mod holes;
 mod inventory;
 mod load;
 
+use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
 
 use crate::aborted::{self, Scanned};
 use crate::cache::WritePolicy;
 use crate::config::LogConfig;
-use crate::disk::{Disk, read_small};
-use crate::epochs::{EPOCHS_FILE, EpochCache};
+use crate::damage::Severity;
+use crate::disk::Disk;
+use crate::epochs::EpochCache;
 use crate::error::{Damage, DamageKind, DiskError, Failure, OpenError};
 use crate::files::{Part, SegmentFiles, disk_error};
 use crate::flush::Shared;
 use crate::log::Log;
 use crate::resume::{ByKind, Newest, ResumePoint};
-use crate::scan::{HeaderWalk, ScanError, Wait};
-use crate::segment::{ReadFault, Segment};
+use crate::segment::Segment;
+use crate::segment_list::SegmentList;
 use crate::snapshots::{self, ProducerSnapshot, Replay};
 use crate::tail::Tail;
 use crate::truncate::remove_segment_files;
 
 use self::inventory::Inventory;
 pub(crate) use self::load::largest_timestamp;
-use self::load::{Loaded, Stop, load, scan};
+use self::load::{Stop, load};
 
 /// What is known of a log before it is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,6 +50,8 @@ pub struct RecoveryHint {
     pub recovery_point: Option<Offset>,
     /// The last run ended with [`Log::close_clean`].
     pub clean_stop: bool,
+    /// The records below this offset are known to be deleted.
+    pub log_start: Offset,
 }
 
 /// The result of opening a log.
@@ -55,7 +60,7 @@ pub struct Recovery {
     pub log_end_offset: Offset,
     /// What was truncated above the recovery point.
     pub torn_tail: Option<TornTail>,
-    /// Damage below the recovery point. The log then ends before the damage and accepts no batches until it is
+    /// The log has lost its end, below the recovery point. It accepts no batches until it is
     /// truncated. Everything on the disk is unchanged.
     pub damage: Option<Damage>,
     pub rebuilt: Rebuilt,
@@ -98,7 +103,7 @@ impl Log {
         hint: RecoveryHint,
     ) -> Result<(Log, Recovery), OpenError> {
         let mut recovery = Opening::new(disk, dir, config, hint);
-        let found = recovery.inventory()?;
+        let found = recovery.inventory(hint.log_start)?;
         recovery.find_resume_point(&found)?;
         recovery.read_segments(&found.bases, hint)?;
         Ok(recovery.finish(found, hint)?)
@@ -112,6 +117,8 @@ struct Opening {
     disk: Arc<dyn Disk>,
     config: LogConfig,
     point: Offset,
+    /// `None` if an older version has run since, or the file is lost.
+    list: Option<SegmentList>,
     resumed: Option<ResumePoint>,
     resume: ByKind<Newest>,
     segments: Vec<Segment>,
@@ -132,6 +139,7 @@ impl Opening {
             disk,
             config,
             point: hint.recovery_point.unwrap_or(Offset(0)),
+            list: None,
             resumed: None,
             resume: ByKind::default(),
             segments: Vec::new(),
@@ -153,10 +161,6 @@ impl Opening {
         SegmentFiles::new(self.disk.clone(), self.dir.clone(), base)
     }
 
-    fn end(&self) -> Option<Offset> {
-        self.segments.last().map(|segment| segment.end)
-    }
-
     fn read_segments(&mut self, bases: &[Offset], hint: RecoveryHint) -> Result<(), DiskError> {
         // A segment may have been closed during the flush of its last batch. Its indexes are synced only by a later
         // flush that goes beyond its end, so a recovery point exactly at its end does not prove that they are durable.
@@ -168,25 +172,25 @@ impl Opening {
         let mut last_epoch = None;
         for (number, &base) in bases.iter().enumerate() {
             if number == trusted {
-                self.settle_epochs(last_epoch, base)?;
+                self.settle_epochs(last_epoch)?;
             }
+            let next = bases.get(number + 1).copied();
             let stop = match self.gap_before(base) {
                 Some(stop) => Some(stop),
                 None if number < trusted => {
-                    let (loaded, stop) = self.load_trusted(base)?;
+                    let (loaded, stop) = self.load_trusted(base, next)?;
                     last_epoch = loaded.or(last_epoch);
                     stop
                 }
-                None => self.scan_one(base)?,
+                None => self.scan_one(base, next)?,
             };
             if let Some(stop) = stop {
                 if number < trusted {
-                    self.settle_epochs(last_epoch, Offset(i64::MAX))?;
+                    self.settle_epochs(last_epoch)?;
                 }
                 return self.stopped(stop, bases);
             }
-            let is_last = number + 1 == bases.len();
-            if !is_last
+            if next.is_some()
                 && number >= trusted
                 && let Some(segment) = self.segments.last_mut()
             {
@@ -194,7 +198,7 @@ impl Opening {
             }
         }
         if trusted >= bases.len() {
-            self.settle_epochs(last_epoch, Offset(i64::MAX))?;
+            self.settle_epochs(last_epoch)?;
         }
         Ok(())
     }
@@ -212,47 +216,57 @@ impl Opening {
         })
     }
 
-    /// Loads a segment by its indexes, or reads all of it if they are invalid.
-    fn load_trusted(&mut self, base: Offset) -> Result<(Option<LeaderEpoch>, Option<Stop>), DiskError> {
+    /// Loads a segment by its indexes, or reads all of it if they are invalid. `next` is the next segment's base offset.
+    fn load_trusted(
+        &mut self,
+        base: Offset,
+        next: Option<Offset>,
+    ) -> Result<(Option<LeaderEpoch>, Option<Stop>), DiskError> {
         let files = self.files(base);
-        if let Some(Loaded {
-            segment, last_epoch, ..
-        }) = load(&files, &self.config)?
-        {
+        if let Some(loaded) = load(&files, &self.config)?.filter(|loaded| self.is_plausible(&loaded.segment, next)) {
             files.release();
-            self.segments.push(segment);
-            return Ok((last_epoch, None));
+            self.segments.push(loaded.segment);
+            return Ok((loaded.last_epoch, None));
         }
-        aborted::mark_incomplete(&files, || {
-            self.shared.directory_changed();
-            self.shared.sync_dir(&*self.disk, &self.dir).map(drop)
-        })?;
+        // The old indexes may lie on bad sectors.
+        files.remove(Part::Index)?;
+        files.remove(Part::TimeIndex)?;
         let empty = Segment::new(files.clone());
-        let (loaded, stop) = scan(empty, &self.config, &mut EpochCache::default(), Offset(i64::MAX))?;
-        self.scanned.push(Scanned {
-            base,
-            from: base,
-            kept: None,
-            has_markers: loaded.has_markers,
-        });
-        let (mut segment, last_epoch) = (loaded.segment, loaded.last_epoch);
+        let (loaded, stop) = self.scan_past_holes(empty, next, &mut EpochCache::default(), Offset(i64::MAX))?;
+        let mut segment = loaded.segment;
+        // Without a checksum, the transaction index is as doubtful as the other two.
+        if self.list.as_ref().and_then(|list| list.entry_of(&segment)).is_none() {
+            aborted::mark_incomplete(&files)?;
+            self.shared.directory_changed();
+            self.shared.sync_dir(&*self.disk, &self.dir)?;
+            self.scanned.push(Scanned {
+                base,
+                from: base,
+                kept: None,
+                has_markers: loaded.has_markers,
+            });
+        }
         self.rebuilt.indexes.push(base);
         if stop.is_none() {
-            // No later flush syncs these indexes, and the next start must be able to trust them.
-            segment.seal()?;
-            for part in [Part::Index, Part::TimeIndex] {
-                let file = files.open(part)?;
-                file.sync_data().map_err(disk_error("syncing", &files, part))?;
-            }
-            segment.indexes_durable.store(true, Ordering::Release);
-            self.shared.directory_changed();
+            self.sync_rebuilt(&mut segment)?;
         }
         files.release();
         self.segments.push(segment);
-        Ok((last_epoch, stop))
+        Ok((loaded.last_epoch, stop))
     }
 
-    fn scan_one(&mut self, base: Offset) -> Result<Option<Stop>, DiskError> {
+    /// Whether a segment that was loaded from unchecked indexes and headers agrees with everything else that is known.
+    fn is_plausible(&self, segment: &Segment, next: Option<Offset>) -> bool {
+        let listed = self.list.as_ref().and_then(|list| list.segments.get(&segment.base));
+        let contradicts = listed.is_some_and(|listed| match listed.size.cmp(&segment.size) {
+            Ordering::Equal => (listed.end, listed.max_timestamp) != (segment.end, segment.max_timestamp),
+            Ordering::Less => listed.end == segment.end,
+            Ordering::Greater => false,
+        });
+        !contradicts && next.is_none_or(|next| next == segment.end)
+    }
+
+    fn scan_one(&mut self, base: Offset, next: Option<Offset>) -> Result<Option<Stop>, DiskError> {
         let resumed = self.resumed.as_ref().filter(|point| point.base == base);
         let known = match resumed {
             Some(point) => point.segment(self.files(base)),
@@ -262,50 +276,25 @@ impl Opening {
             self.epochs.assign(entry.epoch, entry.start);
         }
         let from = known.end;
-        let (loaded, stop) = scan(known, &self.config, &mut self.epochs, self.point)?;
+        let kept = resumed.map_or(Ok(None), |point| point.load_aborted(&known.files))?;
+        let mut epochs = std::mem::take(&mut self.epochs);
+        let (loaded, stop) = self.scan_past_holes(known, next, &mut epochs, self.point)?;
+        self.epochs = epochs;
         self.scanned.push(Scanned {
             base,
             from,
-            kept: resumed.and_then(|point| point.aborted),
+            kept,
             has_markers: loaded.has_markers,
         });
         self.segments.push(loaded.segment);
         Ok(stop)
     }
 
-    /// Loads the epochs of the trusted segments from the file, or from the batch headers if the file does not match
-    /// them.
-    fn settle_epochs(&mut self, last_epoch: Option<LeaderEpoch>, scanned_from: Offset) -> Result<(), DiskError> {
-        let path = self.dir.join(EPOCHS_FILE);
-        let bytes = read_small(&*self.disk, &path).map_err(DiskError::at("reading", &path))?;
-        let mut epochs = bytes.and_then(|bytes| EpochCache::decode(&bytes));
-        let Some(first) = self.segments.first() else {
-            return Ok(());
-        };
-        if let Some(epochs) = &mut epochs {
-            epochs.truncate_from(scanned_from.min(self.end().unwrap_or(scanned_from)));
-            epochs.forget_below(first.base);
-            let begins = epochs.entries().first().is_none_or(|entry| entry.start <= first.base);
-            let stamped = last_epoch.filter(|epoch| *epoch >= LeaderEpoch(0));
-            if begins && epochs.last_epoch() == stamped {
-                self.epochs = std::mem::take(epochs);
-                return Ok(());
-            }
-        }
-        if last_epoch.is_some() {
-            self.rebuilt.leader_epochs = true;
-            if !is_planted(Bug::LoseEpochFile) {
-                self.epochs = walk_epochs(&self.segments, &self.config)?;
-            }
-        }
-        Ok(())
-    }
-
     /// The valid batches end before the files do: truncates the log, or reports damage.
     fn stopped(&mut self, stop: Stop, bases: &[Offset]) -> Result<(), DiskError> {
         let kept = self.segments.last().map(|segment| segment.base);
         let later: Vec<Offset> = bases.iter().copied().filter(|base| Some(*base) > kept).collect();
-        if stop.offset < self.point {
+        if stop.offset < self.point || stop.kind == DamageKind::Unreadable {
             self.beyond_damage = later;
             self.damage = Some(Damage {
                 offset: stop.offset,
@@ -351,10 +340,16 @@ impl Opening {
         let (start, last_base, end) = (first.base, active.base, active.end);
         self.epochs.truncate_from(end);
         self.check_end();
-        let (aborted, aborted_from) =
-            aborted::recover(&self.segments, &self.scanned, &found.aborted, |path| self.remove(path))?;
+        self.settle_damage();
+        let (aborted, aborted_from) = aborted::recover(
+            &self.segments,
+            &self.scanned,
+            &found.aborted,
+            self.list.as_ref(),
+            &self.shared,
+        )?;
         let compacted_to = self.compacted_offset(&found)?;
-        let (recopy, tiered_epochs) = (self.recopy_offset(&found, compacted_to)?, self.tiered_epochs(&found)?);
+        let recopy = self.recopy_offset(&found, compacted_to)?;
         let (snapshots, producer_snapshot) = self.choose_snapshot(found.snapshots, start, end)?;
         self.shared.sync_dir(&*self.disk, &self.dir)?;
         if !hint.clean_stop {
@@ -366,7 +361,7 @@ impl Opening {
         let mut log = Log {
             compacted_to: compacted_to.max(start),
             recopy,
-            tiered_epochs,
+            tiered_epochs: found.tiered_epochs,
             tail: Tail::new(self.config.tail_bytes_max),
             writing: WritePolicy::default(),
             disk: self.disk,
@@ -383,12 +378,14 @@ impl Opening {
             aborted,
             aborted_from,
             snapshots,
+            first_snapshot: Severity::Intact,
             // The one that was due when the last segment began may have been lost.
             snapshot_due: replayed_from < last_base,
             resume: self.resume,
             replaced: Vec::new(),
             recent: Mutex::default(),
         };
+        log.adopt_list(self.list)?;
         log.release_files();
         let recovery = Recovery {
             log_end_offset: end,
@@ -444,37 +441,4 @@ impl Opening {
         let candidates = resumed.map(ResumePoint::producer_snapshot).chain(newest);
         Ok((kept, candidates.max_by_key(|snapshot| snapshot.offset)))
     }
-}
-
-/// Finds the start of each epoch from the headers of all batches.
-fn walk_epochs(segments: &[Segment], config: &LogConfig) -> Result<EpochCache, DiskError> {
-    let (mut epochs, mut previous) = (EpochCache::default(), Offset::NONE);
-    for segment in segments {
-        let failed = |source| disk_error("reading", &segment.files, Part::Log)(source);
-        let extent = match segment.view(config).extent(0, Wait::Allowed) {
-            Ok(extent) => extent,
-            Err(ReadFault::Disk(error)) => return Err(error),
-            Err(ReadFault::Scan(_)) => return Err(failed(std::io::ErrorKind::Other.into())),
-        };
-        let mut walk = HeaderWalk::new(extent, Some(segment.base), Wait::Allowed);
-        loop {
-            match walk.next() {
-                Ok(Some((_, header))) => {
-                    // Damage may show here first. An epoch that only one batch has is dropped, and reads correct that batch.
-                    let epoch = header.partition_leader_epoch;
-                    if Some(epoch) < epochs.last_epoch() && epoch == epochs.before(previous) {
-                        epochs.truncate_from(previous);
-                    }
-                    if Some(epoch) >= epochs.last_epoch() {
-                        epochs.assign(epoch, header.base_offset);
-                    }
-                    previous = header.base_offset;
-                }
-                Ok(None) | Err(ScanError::Invalid { .. } | ScanError::WouldBlock) => break,
-                Err(ScanError::Io(source)) => return Err(failed(source)),
-            }
-        }
-        segment.files.release();
-    }
-    Ok(epochs)
 }

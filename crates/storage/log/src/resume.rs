@@ -18,7 +18,7 @@ use bytes::Bytes;
 use klamm_types::Offset;
 
 pub(crate) use self::point::ResumePoint;
-use crate::disk::{Disk, DiskFile, OpenMode, read_small, remove_if_present, write_synced_cache};
+use crate::disk::{Disk, DiskFile, OpenMode, read_checked_file, remove_if_present, write_synced_cache};
 use crate::error::{DiskError, Failure};
 use crate::files::{Part, SegmentFiles, disk_error};
 use crate::flush::Shared;
@@ -89,7 +89,7 @@ impl Newest {
 /// `None` if the file is missing or damaged.
 pub(crate) fn load(disk: &dyn Disk, dir: &Path, kind: ResumeKind) -> Result<Option<ResumePoint>, DiskError> {
     let path = dir.join(kind.file());
-    let bytes = read_small(disk, &path).map_err(DiskError::at("reading", &path))?;
+    let bytes = read_checked_file(disk, &path).map_err(DiskError::at("reading", &path))?;
     Ok(bytes.and_then(|bytes| ResumePoint::decode(bytes.into())))
 }
 
@@ -123,7 +123,7 @@ impl Log {
     pub fn prepare_resume_point(&mut self, kind: ResumeKind, producers: Bytes) {
         if self.failure().is_none() && self.resume_point_gain(kind) > 0 {
             let active = self.active();
-            let point = ResumePoint::new(active, &self.epochs, self.aborted.get(&active.base).copied(), producers);
+            let point = ResumePoint::new(active, &self.epochs, self.aborted.get(&active.base), producers);
             let newest = &mut self.resume[kind as usize];
             *newest = Newest::of(&point);
             newest.waiting = Some(Box::new(point));

@@ -1,7 +1,7 @@
 //! Deletes old segments and moves the log start.
 //!
-//! Whole segments are deleted from the front, never above the high watermark. Their files are renamed at once and
-//! removed after a delay, which the job states, so that current readers can finish. If a reader takes longer, only the
+//! Whole segments are deleted from the front, never above the high watermark. The segment list records the deletion
+//! first. The files are renamed at once and removed after a delay, which the job states, so that current readers can finish. If a reader takes longer, only the
 //! name is removed and the reader keeps its file.
 
 use std::path::PathBuf;
@@ -11,6 +11,7 @@ use klamm_record::HEADER_SIZE;
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{HighWatermark, Offset, Timestamp};
 
+use crate::damage::Severity;
 use crate::disk::{Disk, PIECE_BYTES, remove_if_present, remove_if_present_in_pieces};
 use crate::error::{ChangeError, DiskError, Failure};
 use crate::files::SegmentFiles;
@@ -159,6 +160,13 @@ impl Log {
             }
             staged => staged?,
         };
+        let first_base = self.segments[count].base;
+        self.store_list(|list| {
+            list.forget(..first_base);
+            list.first_base = first_base;
+            list.has_first_snapshot = staged.contains(&first_base);
+        })?;
+        self.first_snapshot = Severity::Intact;
         let shared = self.shared.clone();
         self.retire(count, &staged)
             .map(Some)
@@ -226,6 +234,7 @@ impl Log {
             let base = self.segments[0].base;
             // The segment may be gone even after an error.
             self.log_start = self.log_start.max(self.segments[0].end);
+            self.segments[0].files.retire();
             let paths = self.rename_segment(base)?;
             let segment = self.segments.remove(0);
             self.aborted.remove(&base);
@@ -261,7 +270,7 @@ impl Log {
             let to = names::path(&self.dir, base, &format!("{suffix}{}", names::DELETED));
             match self.disk.rename(&from, &to) {
                 Ok(()) => renamed.push(to),
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound && suffix != names::LOG => {}
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
                 Err(error) => return Err(DiskError::at("renaming", &from)(error)),
             }
         }

@@ -48,6 +48,7 @@ impl SegmentFile {
             file: disk.open(&self.path, OpenMode::Read).map_err(failed)?,
             start: 0,
             end: self.size_bytes,
+            intact_end: self.size_bytes,
             batch_bytes_max: LogConfig::default().batch_bytes_max,
         };
         let (mut scan, mut skipped) = (BatchScan::new(extent.clone(), None), 0);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use klamm_record::{Batch, BatchError, BatchHeader, CheckRules, HEADER_SIZE, split_first};
 use klamm_types::Offset;
 
-use crate::disk::DiskFile;
+use crate::disk::{DiskFile, Source, is_unreadable, read_around_errors};
 use crate::error::DamageKind;
 
 /// Whether a read may wait for the device.
@@ -42,13 +42,15 @@ pub(crate) struct Extent {
     pub start: u64,
     /// Exclusive. Bytes after it are not read.
     pub end: u64,
+    /// Where the next known hole begins. Reads stop there, because a bad sector would fail them as a whole.
+    pub intact_end: u64,
     pub batch_bytes_max: usize,
 }
 
 impl Extent {
     /// Reads at most `size` bytes at `position`, never past the end of the extent.
     pub fn read(&self, position: u64, size: usize, wait: Wait) -> Result<Vec<u8>, ScanError> {
-        let rest = self.end.saturating_sub(position);
+        let rest = self.intact_end.saturating_sub(position);
         let size = usize::try_from(rest).map_or(size, |rest| rest.min(size));
         let read = match wait {
             Wait::Allowed => self.file.read_to_vec(size, position).map(Some),
@@ -61,11 +63,24 @@ impl Extent {
     /// that are not cached. A reader must not be able to tell where the bytes were.
     pub fn read_whole(&self, position: u64, size: usize, wait: Wait) -> Result<Vec<u8>, ScanError> {
         let bytes = self.read(position, size, wait)?;
-        let is_short = bytes.len() < size && position + (bytes.len() as u64) < self.end;
+        let is_short = bytes.len() < size && position + (bytes.len() as u64) < self.intact_end;
         if is_short && wait == Wait::Never {
             return Err(ScanError::WouldBlock);
         }
         Ok(bytes)
+    }
+
+    /// An older version of a closed segment has valid batches, but another size.
+    pub fn check_size(&self) -> Result<(), ScanError> {
+        let (expected, found) = (self.end, self.file.size().map_err(ScanError::Io)?);
+        if found == expected {
+            return Ok(());
+        }
+        let at = Expected {
+            position: self.start,
+            offset: None,
+        };
+        Err(at.invalid(DamageKind::Resized { expected, found }))
     }
 
     /// Parses a header and checks it: the length against the file and the largest batch allowed, the offset against the
@@ -127,6 +142,9 @@ pub(crate) struct BatchScan {
     at: Expected,
     /// The bytes read from that position on.
     chunk: Bytes,
+    chunk_bytes: usize,
+    /// Whether unreadable blocks count as invalid batches, and the end of the last one.
+    unreadable_to: Option<u64>,
 }
 
 impl BatchScan {
@@ -140,7 +158,26 @@ impl BatchScan {
             extent,
             at,
             chunk: Bytes::new(),
+            chunk_bytes: BATCHES_CHUNK,
+            unreadable_to: None,
         }
+    }
+
+    /// For a caller that needs only a few batches.
+    pub fn in_small_pieces(mut self) -> BatchScan {
+        self.chunk_bytes = HEADERS_CHUNK;
+        self
+    }
+
+    /// Returns the batches before a bad sector, instead of failing at the read that includes that sector.
+    pub fn up_to_bad_sectors(mut self) -> BatchScan {
+        self.unreadable_to = Some(0);
+        self
+    }
+
+    /// Whether the disk has refused a block after this position.
+    pub fn has_bad_sector_after(&self, position: u64) -> bool {
+        self.unreadable_to > Some(position)
     }
 
     /// The next batch and where it begins; `None` at the end of the extent.
@@ -150,11 +187,11 @@ impl BatchScan {
             return Ok(None);
         }
         if self.chunk.len() < HEADER_SIZE {
-            self.fill(BATCHES_CHUNK)?;
+            self.fill(self.chunk_bytes)?;
         }
         let header = self.extent.admit(at, &self.chunk)?;
         if self.chunk.len() < header.size() {
-            self.fill(BATCHES_CHUNK.max(header.size()))?;
+            self.fill(self.chunk_bytes.max(header.size()))?;
         }
         let invalid = |cause| at.invalid(DamageKind::Batch(cause));
         let Some(batch) = split_first(&mut self.chunk).map_err(invalid)? else {
@@ -166,7 +203,16 @@ impl BatchScan {
     }
 
     fn fill(&mut self, size: usize) -> Result<(), ScanError> {
-        self.chunk = Bytes::from(self.extent.read(self.at.position, size, Wait::Allowed)?);
+        let position = self.at.position;
+        self.chunk = Bytes::from(match self.extent.read(position, size, Wait::Allowed) {
+            Err(ScanError::Io(error)) if self.unreadable_to.is_some() && is_unreadable(&error) => {
+                let mut bytes = vec![0; (self.extent.intact_end - position).min(size as u64) as usize];
+                let read = read_around_errors(&*self.extent.file, &mut bytes, position, Source::PageCache);
+                self.unreadable_to = self.unreadable_to.max(read.map_err(ScanError::Io)?);
+                bytes
+            }
+            read => read?,
+        });
         Ok(())
     }
 }

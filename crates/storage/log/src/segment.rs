@@ -2,6 +2,8 @@
 //!
 //! A segment only tracks its own state. The log decides when to roll, flush or delete it.
 
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,10 +12,11 @@ use klamm_types::{Offset, Timestamp};
 
 use crate::config::LogConfig;
 use crate::deferred::Caching;
-use crate::disk::Disk;
+use crate::disk::{Disk, is_unreadable};
 use crate::error::DiskError;
-use crate::files::{Part, SegmentFiles, disk_error};
+use crate::files::{Part, SegmentFiles, disk_error, open_empty};
 use crate::index::{Entry, Found, Index, OffsetEntry, TimeEntry, read_entry, search_file};
+use crate::names;
 use crate::scan::{Extent, ScanError, Wait};
 
 /// Kafka stores positions in the index as signed 32-bit numbers.
@@ -215,6 +218,18 @@ impl Segment {
         result.map_err(disk_error("writing", &self.files, Part::TimeIndex))
     }
 
+    /// Durably writes both indexes of a replacement. `path` gives the temporary file for a suffix.
+    pub fn write_indexes_to(&mut self, disk: &dyn Disk, path: impl Fn(&str) -> PathBuf) -> Result<(), DiskError> {
+        fn write<E: Entry>(index: &mut Index<E>, disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
+            let file = open_empty(disk, path)?;
+            let written = index.finish(&*file).and_then(|()| file.sync_data());
+            written.map_err(DiskError::at("writing", path))
+        }
+        self.add_time_entry();
+        write(&mut self.index, disk, &path(names::INDEX))?;
+        write(&mut self.times, disk, &path(names::TIME_INDEX))
+    }
+
     /// The segment as it is now, for a job that reads it.
     pub fn view(&self, config: &LogConfig) -> SegmentView {
         SegmentView {
@@ -259,12 +274,25 @@ impl SegmentView {
             }
             Wait::Never => self.files.opened(Part::Log).ok_or(ScanError::WouldBlock)?,
         };
+        let health = self.files.health.lock();
+        let next_hole = health.holes.iter().find(|hole| hole.bytes.end > start);
         Ok(Extent {
             file,
             start,
             end: self.size,
+            intact_end: next_hole.map_or(self.size, |hole| hole.bytes.start.min(self.size)),
             batch_bytes_max: self.batch_bytes_max,
         })
+    }
+
+    /// The position and the offset from which a walk reaches `offset` without crossing a known hole.
+    pub fn front_for(&self, offset: Offset) -> (u64, Offset) {
+        let health = self.files.health.lock();
+        match health.holes.iter().rfind(|hole| hole.offsets.start <= offset) {
+            Some(hole) if hole.offsets.end <= offset => (hole.bytes.end, hole.offsets.end),
+            Some(hole) => (hole.bytes.start, hole.offsets.start),
+            None => (0, self.base),
+        }
     }
 
     /// The position in the last index entry at or below `offset`; 0 if there is none.
@@ -274,11 +302,7 @@ impl SegmentView {
         };
         let relative = offset.0 - self.base.0;
         let fits = |entry: &OffsetEntry| i64::from(entry.relative) <= relative;
-        let found = search_file(&*file, self.index_entries, wait, fits).map_err(disk_error(
-            "reading",
-            &self.files,
-            Part::Index,
-        ))?;
+        let found = self.unless_unreadable(search_file(&*file, self.index_entries, wait, fits), Part::Index)?;
         match found {
             Found::Entry(entry) => Ok(u64::from(entry.position)),
             Found::Nothing => Ok(0),
@@ -292,15 +316,20 @@ impl SegmentView {
             return Ok(None);
         };
         let fits = |entry: &TimeEntry| entry.timestamp <= timestamp;
-        let found = search_file(&*file, self.time_entries, Wait::Allowed, fits).map_err(disk_error(
-            "reading",
-            &self.files,
-            Part::TimeIndex,
-        ))?;
+        let found = search_file(&*file, self.time_entries, Wait::Allowed, fits);
+        let found = self.unless_unreadable(found, Part::TimeIndex)?;
         Ok(match found {
             Found::Entry(entry) => Some(entry),
             Found::Nothing | Found::WouldBlock => None,
         })
+    }
+
+    /// A segment with an unreadable index is read from its start, until a scrub replaces the index.
+    fn unless_unreadable<E>(&self, found: io::Result<Found<E>>, part: Part) -> Result<Found<E>, DiskError> {
+        match found {
+            Err(error) if is_unreadable(&error) => Ok(Found::Nothing),
+            found => found.map_err(disk_error("reading", &self.files, part)),
+        }
     }
 
     fn part(&self, part: Part, entries: u64, wait: Wait) -> Result<Option<Arc<dyn crate::disk::DiskFile>>, ReadFault> {
@@ -326,7 +355,10 @@ pub(crate) fn last_entry<E: Entry>(files: &SegmentFiles, part: Part) -> Result<L
     if entries == 0 {
         return Ok(LastEntry::Empty);
     }
-    let entry = read_entry(&*file, entries - 1, Wait::Allowed).map_err(disk_error("reading", files, part))?;
+    let entry = match read_entry(&*file, entries - 1, Wait::Allowed) {
+        Err(error) if is_unreadable(&error) => None,
+        read => read.map_err(disk_error("reading", files, part))?,
+    };
     Ok(match entry.flatten() {
         Some(entry) => LastEntry::Entry { entries, entry },
         None => LastEntry::Broken,
@@ -341,7 +373,7 @@ pub(crate) enum LastEntry<E> {
         entry: E,
     },
     Empty,
-    /// Missing, or no whole number of entries.
+    /// Missing, unreadable, or no whole number of entries.
     Broken,
 }
 

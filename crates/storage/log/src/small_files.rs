@@ -6,7 +6,7 @@ use std::path::Path;
 use klamm_record::crc32c;
 use klamm_types::{Offset, PartitionId, TopicId, TopicPartition};
 
-use crate::disk::{Disk, OpenMode, read_small, remove_if_present, write_atomically};
+use crate::disk::{Disk, OpenMode, read_checked_file, remove_if_present, write_atomically};
 use crate::error::DiskError;
 
 /// Recovery points: below them everything is flushed.
@@ -43,7 +43,7 @@ impl Checkpoint {
     /// # Errors
     /// The disk failed, or the file is damaged.
     pub fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Checkpoint>, CheckpointError> {
-        let bytes = read_small(disk, path).map_err(DiskError::at("reading", path))?;
+        let bytes = read_checked_file(disk, path).map_err(DiskError::at("reading", path))?;
         bytes
             .map(|bytes| Checkpoint::decode(&bytes).ok_or(CheckpointError::Damaged))
             .transpose()
@@ -62,19 +62,11 @@ impl Checkpoint {
         for (at, offset) in &self.offsets {
             text.push_str(&format!("{} {} {offset}\n", at.topic, at.partition));
         }
-        let checksum = crc32c(text.as_bytes());
-        text.push_str(&format!("crc {checksum:08x}\n"));
-        text.into_bytes()
+        with_checksum(text).into_bytes()
     }
 
     fn decode(bytes: &[u8]) -> Option<Checkpoint> {
-        let text = std::str::from_utf8(bytes).ok()?;
-        let (body, checksum) = text.strip_suffix('\n')?.rsplit_once("\ncrc ")?;
-        let body = &text[..body.len() + 1];
-        if u32::from_str_radix(checksum, 16).ok()? != crc32c(body.as_bytes()) {
-            return None;
-        }
-        let mut lines = body.lines();
+        let mut lines = without_checksum(bytes)?.lines();
         if lines.next()? != VERSION {
             return None;
         }
@@ -90,6 +82,18 @@ impl Checkpoint {
         }
         (offsets.len() == count).then_some(Checkpoint { offsets })
     }
+}
+
+/// Ends lines of text with a line that has their checksum.
+pub fn with_checksum(text: String) -> String {
+    let checksum = crc32c(text.as_bytes());
+    text + &format!("crc {checksum:08x}\n")
+}
+
+/// The inverse of [`with_checksum`]; `None` if the bytes are damaged.
+pub fn without_checksum(bytes: &[u8]) -> Option<&str> {
+    let (body, checksum) = str::from_utf8(bytes).ok()?.strip_suffix('\n')?.rsplit_once("crc ")?;
+    (u32::from_str_radix(checksum, 16).ok()? == crc32c(body.as_bytes())).then_some(body)
 }
 
 /// `partition.metadata`: the topic to which a partition directory belongs, in Kafka's format. This file decides; the
@@ -118,7 +122,7 @@ impl PartitionMetadata {
     /// The disk failed, or the file is not of this format.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<PartitionMetadata>, PartitionMetadataError> {
         let path = dir.join(Self::FILE);
-        let bytes = read_small(disk, &path).map_err(DiskError::at("reading", &path))?;
+        let bytes = read_checked_file(disk, &path).map_err(DiskError::at("reading", &path))?;
         bytes
             .map(|bytes| PartitionMetadata::decode(&bytes).ok_or(PartitionMetadataError::Damaged))
             .transpose()

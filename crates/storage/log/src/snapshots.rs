@@ -11,9 +11,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_record::{Batch, BatchHeader, crc32c};
-use klamm_types::Offset;
+use klamm_types::{EpochStart, Offset};
 
-use crate::disk::{Disk, OpenMode, read_small, remove_if_present, write_cache};
+use crate::damage::Severity;
+use crate::disk::{Disk, OpenMode, read_checked_file, remove_if_present, write_cache};
+use crate::epochs::stamped;
 use crate::error::{ChangeError, DiskError, Failure, ReadError};
 use crate::flush::Shared;
 use crate::log::Log;
@@ -68,7 +70,7 @@ fn decode(offset: Offset, framed: Vec<u8>) -> Option<ProducerSnapshot> {
 /// Reads a snapshot; `None` if it is missing or damaged.
 pub(crate) fn load(disk: &dyn Disk, dir: &Path, offset: Offset) -> Result<Option<ProducerSnapshot>, DiskError> {
     let path = names::path(dir, offset, names::SNAPSHOT);
-    let framed = read_small(disk, &path).map_err(DiskError::at("reading", &path))?;
+    let framed = read_checked_file(disk, &path).map_err(DiskError::at("reading", &path))?;
     Ok(framed.and_then(|framed| decode(offset, framed)))
 }
 
@@ -114,6 +116,38 @@ impl Log {
         }
         self.snapshot_due = false;
         self.prune_snapshots()
+    }
+
+    /// Whether the snapshot that describes the producers of deleted records is lost.
+    pub fn lacks_first_snapshot(&self) -> bool {
+        self.first_snapshot > Severity::Intact
+    }
+
+    /// Notes that the producer state was rebuilt without any snapshot, which is wrong if the first snapshot is lost.
+    pub fn note_replay_without_snapshot(&mut self) {
+        if self.shared.list.lock().list.has_first_snapshot {
+            self.first_snapshot = Severity::Blocking;
+        }
+    }
+
+    pub(crate) fn check_first_snapshot(&mut self) -> Result<(), DiskError> {
+        let is_expected = self.shared.list.lock().list.has_first_snapshot;
+        if is_expected && load(&*self.disk, &self.dir, self.first_segment_base())?.is_none() {
+            self.first_snapshot = self.first_snapshot.max(Severity::Damaged);
+        }
+        Ok(())
+    }
+
+    /// Durably replaces the lost first snapshot, unless the log no longer begins at `offset`.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn restore_first_snapshot(&mut self, offset: Offset, bytes: &[u8]) -> Result<(), DiskError> {
+        if self.lacks_first_snapshot() && offset == self.first_segment_base() {
+            self.store_snapshot_durably(offset, bytes)?;
+            self.first_snapshot = Severity::Intact;
+        }
+        Ok(())
     }
 
     /// Where the first segment begins. The log start may lie above it.
@@ -242,7 +276,7 @@ impl Log {
     }
 
     /// The batches from the one that contains `from` on. `from` is inside the log or at its end.
-    pub(crate) fn replay(&self, from: Offset) -> Replay {
+    pub fn replay(&self, from: Offset) -> Replay {
         let holds = self.segments.iter().filter(|segment| segment.end > from);
         let view = holds.map(|segment| (segment.view(&self.config), hint(segment, from.max(segment.base))));
         let mut segments: Vec<_> = view.collect();
@@ -251,6 +285,7 @@ impl Log {
             shared: self.shared.clone(),
             layout: self.shared.layout(),
             segments,
+            epochs: self.epochs.within(from..self.log_end_offset()).into(),
             current: None,
             next: from,
         }
@@ -265,6 +300,7 @@ pub struct Replay {
     layout: u64,
     /// Last one first.
     segments: Vec<(SegmentView, Hint)>,
+    epochs: Box<[EpochStart]>,
     current: Option<(SegmentView, BatchScan)>,
     next: Offset,
 }
@@ -279,7 +315,7 @@ impl Replay {
         loop {
             if let Some((view, scan)) = &mut self.current {
                 match scan.next() {
-                    Ok(Some((_, batch))) => return Ok(Some(batch)),
+                    Ok(Some((_, batch))) => return Ok(Some(stamped(&self.epochs, batch))),
                     Ok(None) => self.current = None,
                     Err(error) => {
                         let fault = ReadFault::Scan(error);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use klamm_types::Offset;
 
-use crate::disk::{Disk, OpenMode};
+use crate::disk::{Disk, OpenMode, Source, read_around_errors};
 use crate::error::{ChangeError, DiskError};
 use crate::log::Log;
 use crate::names;
@@ -39,7 +39,7 @@ impl Log {
     /// # Errors
     /// As [`Log::truncation_end`].
     pub fn suffix(&self, offset: Offset) -> Result<Suffix, ChangeError> {
-        let (first, place) = self.locate_truncation(offset)?;
+        let (first, place) = self.locate_truncation(self.hole_at(offset).map_or(offset, |hole| hole.start))?;
         let bases = self.segments[first..].iter().map(|segment| segment.base);
         let mut pieces = Vec::new();
         for (number, base) in bases.chain(self.beyond_damage.iter().copied()).enumerate() {
@@ -113,7 +113,8 @@ impl Piece {
         );
         let mut buffer = vec![0; COPY_BYTES];
         for position in self.bytes.clone().step_by(COPY_BYTES) {
-            let count = source.read_at(&mut buffer, position)?;
+            let count = (self.bytes.end - position).min(COPY_BYTES as u64) as usize;
+            read_around_errors(&*source, &mut buffer[..count], position, Source::PageCache)?;
             target.write_at(&[IoSlice::new(&buffer[..count])], position - self.bytes.start)?;
         }
         target.sync_data()

@@ -105,6 +105,7 @@ pub fn unclean(recovery_point: i64) -> RecoveryHint {
     RecoveryHint {
         recovery_point: Some(Offset(recovery_point)),
         clean_stop: false,
+        ..RecoveryHint::default()
     }
 }
 
@@ -112,6 +113,7 @@ pub fn clean(recovery_point: i64) -> RecoveryHint {
     RecoveryHint {
         recovery_point: Some(Offset(recovery_point)),
         clean_stop: true,
+        ..RecoveryHint::default()
     }
 }
 

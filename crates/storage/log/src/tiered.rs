@@ -9,7 +9,7 @@ use std::path::Path;
 use klamm_record::crc32c;
 use klamm_types::{EpochStart, EpochStarts, HighWatermark, LeaderEpoch, Offset, Timestamp};
 
-use crate::disk::{Disk, read_small, remove_if_present, write_atomically};
+use crate::disk::{Disk, read_checked_file, remove_if_present, write_atomically};
 use crate::error::{ChangeError, DiskError};
 use crate::files::Part;
 use crate::log::Log;
@@ -40,7 +40,7 @@ pub struct Uploaded<'a> {
 /// The content of the file: the leader epochs of the records below `end`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TieredEpochs {
-    end: Offset,
+    pub end: Offset,
     epochs: EpochStarts,
 }
 
@@ -48,7 +48,7 @@ impl TieredEpochs {
     /// A damaged file counts as empty. A leader then gets the epochs from the bucket.
     pub fn load(disk: &dyn Disk, dir: &Path) -> Result<TieredEpochs, DiskError> {
         let path = dir.join(FILE);
-        let bytes = read_small(disk, &path).map_err(DiskError::at("reading", &path))?;
+        let bytes = read_checked_file(disk, &path).map_err(DiskError::at("reading", &path))?;
         Ok(bytes.as_deref().and_then(TieredEpochs::decode).unwrap_or_else(|| {
             tracing::warn!(path = %path.display(), "ignoring a damaged file of leader epochs");
             TieredEpochs::default()

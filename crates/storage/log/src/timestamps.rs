@@ -14,7 +14,7 @@ use crate::flush::Shared;
 use crate::index::TimeEntry;
 use crate::log::Log;
 use crate::read::{explain, hint, locate};
-use crate::scan::{BatchScan, HeaderWalk, Wait};
+use crate::scan::{BatchScan, Wait};
 use crate::segment::{Hint, ReadFault, Segment, SegmentView};
 
 /// A record found by its time.
@@ -99,15 +99,23 @@ impl TimestampLookup {
     fn search(&self, candidate: &Candidate) -> Result<Option<TimestampOffset>, ReadFault> {
         let segment = &candidate.segment;
         let (start, first) = self.start(candidate)?;
-        let mut walk = HeaderWalk::new(segment.extent(start, Wait::Allowed)?, Some(first), Wait::Allowed);
-        while let Some((position, header)) = walk.next()? {
+        // Whole batches are read, because only the checksum shows that a header's timestamp is right.
+        let mut scan = BatchScan::new(segment.extent(start, Wait::Allowed)?, Some(first)).in_small_pieces();
+        while let Some((_, batch)) = scan.next()? {
+            let header = batch.header();
             let is_hollow = header.records_count == 0;
             let is_earlier = header.max_timestamp < self.target && !header.lacks_max_timestamp();
             if is_hollow || is_earlier || header.last_offset() < self.log_start {
                 continue;
             }
-            if let Some(found) = self.search_batch(segment, position, header.base_offset)? {
-                return Ok(Some(found));
+            match self.search_records(&batch) {
+                Ok(None) => {}
+                Ok(found) => return Ok(found),
+                // The checksum is valid, so this is not damage: the producer sent records that cannot be read.
+                Err(cause) => {
+                    let (segment, offset) = (segment.files.path(Part::Log), header.base_offset);
+                    tracing::warn!(segment = %segment.display(), %offset, %cause, "a batch cannot be searched by time");
+                }
             }
         }
         Ok(None)
@@ -135,25 +143,6 @@ impl TimestampLookup {
         } else {
             front
         })
-    }
-
-    fn search_batch(
-        &self,
-        segment: &SegmentView,
-        position: u64,
-        base: Offset,
-    ) -> Result<Option<TimestampOffset>, ReadFault> {
-        let mut scan = BatchScan::new(segment.extent(position, Wait::Allowed)?, Some(base));
-        let Some((_, batch)) = scan.next()? else {
-            return Ok(None);
-        };
-        // The checksum is valid, so this is not damage: the producer sent records that cannot be read.
-        let found = self.search_records(&batch).unwrap_or_else(|cause| {
-            let segment = segment.files.path(Part::Log);
-            tracing::warn!(segment = %segment.display(), offset = %base, %cause, "a batch cannot be searched by time");
-            None
-        });
-        Ok(found)
     }
 
     fn search_records(&self, batch: &Batch) -> Result<Option<TimestampOffset>, BatchError> {

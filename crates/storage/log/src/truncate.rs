@@ -3,21 +3,23 @@
 //! These operations are rare. They wait for the disk and are durable when they return. Before a log is truncated below
 //! its recovery point, a lower one must be stored durably; otherwise a power cut in between looks like damage.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use klamm_types::Offset;
 
 use crate::compaction::progress;
-use crate::disk::{Disk, remove_if_present};
+use crate::damage::Severity;
+use crate::disk::{Disk, is_unreadable, remove_if_present};
 use crate::epochs::{EPOCHS_FILE, save_epochs};
 use crate::error::{ChangeError, DiskError, Failure};
 use crate::files::{Part, SegmentFiles, disk_error};
 use crate::log::Log;
 use crate::names;
-use crate::read::hint;
+use crate::read::{hint, locate};
 use crate::recovery::largest_timestamp;
-use crate::scan::{HeaderWalk, ScanError, Wait};
-use crate::segment::{Hint, ReadFault, Segment, SegmentView};
+use crate::scan::{ScanError, Wait};
+use crate::segment::{ReadFault, Segment, SegmentView};
 use crate::snapshots;
 
 /// Where a segment is truncated.
@@ -79,6 +81,11 @@ impl Log {
     /// Truncates a segment and removes those after it.
     fn truncate_segments(&mut self, keep: usize, place: TruncationPoint) -> Result<(), DiskError> {
         self.forget_resume_point_above(place.end)?;
+        self.store_list(|list| {
+            list.damaged.retain(|&base, _| base < self.segments[keep].base);
+            list.segments.retain(|_, listed| listed.end <= place.end);
+            list.log_start = list.log_start.min(place.end);
+        })?;
         if place.end < self.compacted_to {
             progress::remove(&*self.disk, &self.dir)?;
         }
@@ -155,6 +162,8 @@ impl Log {
     fn start_again(&mut self, offset: Offset, snapshot: Option<&[u8]>) -> Result<(), DiskError> {
         self.forget_resume_point_above(Offset::NONE)?;
         progress::remove(&*self.disk, &self.dir)?;
+        self.remove_list()?;
+        self.first_snapshot = Severity::Intact;
         self.remove_tiered_epochs()?;
         self.tail.clear();
         self.forget_above(Offset::NONE)?;
@@ -178,7 +187,10 @@ impl Log {
         self.shared.sync_dir(&*self.disk, &self.dir)?;
         (self.log_start, self.flushed, self.compacted_to) = (offset, offset, offset);
         self.journalled = offset;
-        Ok(())
+        self.store_list(|list| {
+            list.first_base = offset;
+            list.has_first_snapshot = snapshot.is_some();
+        })
     }
 
     /// Makes batches, indexes and epochs durable, which saves work at the next start. Returns the recovery point to
@@ -207,6 +219,11 @@ impl Log {
         if epochs.version > shared.epochs_saved() {
             save_epochs(&*self.disk, &self.dir, &epochs)?;
         }
+        // A closed segment must have a durable name before it is listed.
+        if self.flushed < self.active().base {
+            shared.sync_dir(&*self.disk, &self.dir)?;
+        }
+        self.list_all()?;
         shared.sync_dir(&*self.disk, &self.dir)?;
         Ok(self.log_end_offset())
     }
@@ -230,65 +247,47 @@ pub(crate) fn remove_segment_files(disk: &dyn Disk, dir: &Path, base: Offset) ->
     Ok(())
 }
 
-/// Finds the first batch that reaches past `offset`, or the end of the valid batches if that comes first.
+/// Finds the first batch that reaches past `offset`. If damage hides that batch, the segment must be repaired first,
+/// because a truncation at the damage would remove intact records.
 fn truncation_point(view: &SegmentView, segment: &Segment, offset: Offset) -> Result<TruncationPoint, ChangeError> {
-    let disk = |source| DiskError {
-        act: "reading",
-        path: view.files.path(Part::Log),
-        source,
-    };
-    let from_hint = match hint(segment, offset) {
-        Hint::Position(position) => Some(position),
-        Hint::IndexFile => view.look_up(offset, Wait::Allowed).ok(),
-    };
-    // If the hint is wrong, the second attempt starts at the front of the segment.
-    for start in [from_hint.unwrap_or(0), 0] {
-        match walk_to_truncation_point(view, start, offset) {
-            Ok(Some(place)) => return Ok(place),
-            Ok(None) => {}
-            Err(ReadFault::Disk(error)) => return Err(error.into()),
-            Err(ReadFault::Scan(ScanError::Io(source))) => return Err(disk(source).into()),
-            Err(ReadFault::Scan(_)) => return Err(disk(std::io::ErrorKind::InvalidData.into()).into()),
-        }
+    let (front, first) = view.front_for(offset);
+    if offset == first || offset == view.end {
+        let position = if offset == first { front } else { view.size };
+        return Ok(TruncationPoint { position, end: offset });
     }
-    // The first batch is unreadable, so nothing of the segment is kept.
-    Ok(TruncationPoint {
-        position: 0,
-        end: view.base,
-    })
-}
-
-/// `None` if there is no valid batch at `start`, or if it begins after `offset`.
-fn walk_to_truncation_point(
-    view: &SegmentView,
-    start: u64,
-    offset: Offset,
-) -> Result<Option<TruncationPoint>, ReadFault> {
-    let first = (start == 0).then_some(view.base);
-    let mut walk = HeaderWalk::new(view.extent(start, Wait::Allowed)?, first, Wait::Allowed);
-    let mut place = first.map(|end| TruncationPoint { position: start, end });
-    loop {
-        match walk.next() {
-            Ok(Some((_, header))) if header.base_offset > offset && place.is_none() => return Ok(None),
-            Ok(Some((position, header))) if header.next_offset() > offset => {
-                let end = header.base_offset;
-                return Ok(Some(TruncationPoint { position, end }));
-            }
-            Ok(Some((position, header))) => {
-                place = Some(TruncationPoint {
-                    position: position + header.size() as u64,
-                    end: header.next_offset(),
-                });
-            }
-            Ok(None) | Err(ScanError::Invalid { .. }) => return Ok(place),
-            Err(other) => return Err(other.into()),
+    let source = match locate(view, hint(segment, offset), offset, Wait::Allowed) {
+        Ok(found) => {
+            return Ok(TruncationPoint {
+                position: found.position,
+                end: found.header.base_offset,
+            });
         }
+        Err(ReadFault::Disk(error)) => return Err(error.into()),
+        Err(ReadFault::Scan(ScanError::Io(source))) => source,
+        Err(ReadFault::Scan(_)) => ErrorKind::InvalidData.into(),
+    };
+    if source.kind() == ErrorKind::InvalidData || is_unreadable(&source) {
+        view.files.suspect(None);
+        view.files.raise(Severity::Blocking);
     }
+    Err(disk_error("reading", &view.files, Part::Log)(source).into())
 }
 
 /// Shortens the file and the indexes, and makes the file's length durable.
 fn truncate_segment(segment: &mut Segment, place: TruncationPoint) -> Result<(), DiskError> {
     let files = segment.files.clone();
+    let mut health = files.health.lock();
+    health.holes.retain(|hole| hole.offsets.start < place.end);
+    health.finding = None;
+    if health.holes.is_empty() {
+        let worst = if place.position == 0 {
+            Severity::Intact
+        } else {
+            Severity::Suspect
+        };
+        health.severity = health.severity.min(worst);
+    }
+    drop(health);
     let log = files.open(Part::Log)?;
     files.deferred.end_reservation(place.position);
     log.set_size(place.position)
@@ -312,9 +311,14 @@ fn truncate_segment(segment: &mut Segment, place: TruncationPoint) -> Result<(),
     segment.indexes_durable = Default::default();
     let last_entry = segment.index.last().map_or(0, |entry| u64::from(entry.position));
     segment.bytes_since_entry = place.position.saturating_sub(last_entry);
-    largest_timestamp(segment).map_err(|fault| match fault {
-        ReadFault::Disk(error) => error,
-        ReadFault::Scan(ScanError::Io(source)) => disk_error("reading", &files, Part::Log)(source),
-        ReadFault::Scan(_) => disk_error("reading", &files, Part::Log)(std::io::ErrorKind::InvalidData.into()),
-    })
+    match largest_timestamp(segment) {
+        Ok(()) => Ok(()),
+        Err(ReadFault::Disk(error)) => Err(error),
+        Err(ReadFault::Scan(ScanError::Io(source))) => Err(disk_error("reading", &files, Part::Log)(source)),
+        // The repair finds the largest timestamp too.
+        Err(ReadFault::Scan(_)) => {
+            files.raise(Severity::Damaged);
+            Ok(())
+        }
+    }
 }

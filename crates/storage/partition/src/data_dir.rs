@@ -127,6 +127,9 @@ impl DataDir {
         now: Timestamp,
     ) -> Result<Vec<Event>, TruncationError> {
         log.check_descriptors().map_err(TruncationError::SetAside)?;
+        if matches!(truncation, Truncation::To(to) if log.truncation_end(to).is_err()) && log.is_blocked() {
+            return Err(TruncationError::Blocked);
+        }
         if let Some(path) = set_aside::save(self, partition, log, &truncation, protection)? {
             tracing::warn!(path = %path.display(), "set records aside before a truncation; see `klamm set-aside list`");
         }

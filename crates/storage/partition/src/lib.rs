@@ -21,7 +21,9 @@ mod producer_tests;
 mod read;
 mod recovery;
 mod reopen;
+pub mod repair;
 mod retention;
+mod scrub_progress;
 pub mod set_aside;
 mod step;
 pub mod tier;
@@ -48,6 +50,7 @@ pub use read::{
 pub use recovery::{Recovered, RecoveredReplica, Recovery, RecoveryReport, Scan};
 pub use reopen::{Shortfall, fault_of};
 pub use retention::{Expired, delete_expired, log_config_for};
+pub use scrub_progress::ScrubProgress;
 pub use step::{Shell, admit, step, without_room};
 pub use truncation::{Truncation, TruncationError};
 pub use write::{advance_log_start, append, keep_producers, prepare_resume_point};

@@ -63,21 +63,13 @@ pub fn open(data: &Path, partition: &NamedPartition, opening: Opening<'_>) -> Re
     let log_start = if is_planted(Bug::LoseLogStart) {
         Offset(0)
     } else {
-        checkpoint.log_start.min(log.log_end_offset())
+        checkpoint
+            .log_start
+            .max(log.listed_log_start())
+            .min(log.log_end_offset())
     };
     log.advance_log_start(log_start)?;
-    let snapshot = recovery.producer_snapshot;
-    let replayed_from = snapshot.as_ref().map_or(Offset(0), |snapshot| snapshot.offset);
-    let found = producers(&log, name, snapshot, recovery.replay, opening.now)?;
-    let Producers {
-        table,
-        aborted,
-        damaged: unread,
-    } = found;
-    if recovery.aborted_from.is_some_and(|from| replayed_from <= from) {
-        complete_aborted(&mut log, &aborted, unread)?;
-    }
-    let met = rebuild_aborted(&mut log, name, opening.now)?;
+    let producers = rebuild_state(&mut log, name, recovery.producer_snapshot, recovery.replay, opening.now)?;
     // The journals may have batches that were cut off in favour of others, which were not flushed and are gone. So nothing
     // that came back from them, now or in a start that was interrupted, counts as committed until the leader says so.
     let committed = if opening.journals.iter().any(|journal| journal.has(partition.id)) {
@@ -85,19 +77,19 @@ pub fn open(data: &Path, partition: &NamedPartition, opening: Opening<'_>) -> Re
     } else {
         checkpoint.high_watermark
     };
-    let damage = recovery.damage.map(|damage| damage.offset);
-    let damaged = damage.into_iter().chain(unread).chain(met).min();
+    let damaged_from = recovery.damage.map(|damage| damage.offset);
     let opened = OpenedLog {
         log_start: log_start.into(),
         local_start: log.log_start_offset().into(),
         log_end: log.log_end_offset(),
         flushed: log.flushed_offset(),
         epochs: log.epochs_with_tier(),
-        producers: table,
+        awaits_repair: producers.is_none() && damaged_from.is_none(),
+        producers: producers.unwrap_or_default(),
         high_watermark: HighWatermark::from(committed),
         recopy_offset: log.recopy_offset(),
         unflushed_mark,
-        damaged_from: damaged,
+        damaged_from,
     };
     Ok((log, opened))
 }
@@ -107,6 +99,7 @@ fn open_log(dir: &Path, partition: &NamedPartition, opening: &Opening<'_>) -> Re
     let hint = RecoveryHint {
         recovery_point: opening.checkpoint.map(|checkpoint| checkpoint.recovery_point),
         clean_stop: opening.clean_stop && opening.checkpoint.is_some(),
+        log_start: opening.checkpoint.unwrap_or_default().log_start,
     };
     let open = || Log::open(Arc::clone(&opening.disk), dir, opening.config.clone(), hint);
     let (mut log, recovery) = open()?;
@@ -140,45 +133,50 @@ fn restore(
     Ok(restored)
 }
 
-/// Writes the transaction indexes anew that recovery has found incomplete, if that is still to be done. Returns damage that
-/// it has met: what lies behind is not known, so it is done after the truncation that follows, or by the next start.
-pub(crate) fn rebuild_aborted(log: &mut Log, name: &str, now: Timestamp) -> Result<Option<Offset>, ReadError> {
-    let Some(from) = log.aborted_from() else {
-        return Ok(None);
-    };
-    let (snapshot, replay) = log.producer_state_at(from)?;
-    let found = producers(log, name, snapshot, replay, now)?;
-    complete_aborted(log, &found.aborted, found.damaged)?;
-    Ok(found.damaged)
-}
-
-fn complete_aborted(log: &mut Log, aborted: &[AbortedTransaction], unread: Option<Offset>) -> Result<(), ReadError> {
-    match unread {
-        Some(_) => Ok(()),
-        None => log.rebuild_aborted(aborted).map_err(ReadError::Disk),
+/// Builds the producer state at the end of a log, and the transaction indexes that recovery has found incomplete.
+/// `None` if damage hides a part of either. The log is then blocked, and MUST be opened again after its repair.
+pub(crate) fn rebuild_state(
+    log: &mut Log,
+    name: &str,
+    snapshot: Option<ProducerSnapshot>,
+    replay: Replay,
+    now: Timestamp,
+) -> Result<Option<ProducerTable>, ReadError> {
+    let replayed_from = replay.begins_at();
+    if snapshot.is_none() {
+        log.note_replay_without_snapshot();
+    }
+    let rebuilt = producers(log, name, snapshot, replay, now).and_then(|(table, mut aborted)| {
+        if let Some(from) = log.aborted_from().filter(|&from| from < replayed_from) {
+            let (snapshot, replay) = log.producer_state_at(from)?;
+            aborted = producers(log, name, snapshot, replay, now)?.1;
+        }
+        log.rebuild_aborted(&aborted)?;
+        Ok(table)
+    });
+    match rebuilt {
+        Err(ReadError::Corrupt(damage)) => {
+            tracing::warn!(
+                partition = name,
+                error = chain(&damage),
+                "the replica waits for a repair"
+            );
+            log.block_on(damage.segment)?;
+            Ok(None)
+        }
+        rebuilt => Ok(Some(rebuilt?).filter(|_| !log.is_blocked())),
     }
 }
 
-/// The producer state at the end of a log.
-pub(crate) struct Producers {
-    pub table: ProducerTable,
-    /// The transactions that the replayed batches abort.
-    aborted: Vec<AbortedTransaction>,
-    /// The state ends at this damaged batch.
-    pub damaged: Option<Offset>,
-}
-
-/// Builds the producer state at the end of a log from a snapshot and the batches after it, or from all batches if the
-/// snapshot cannot be used, for example because a newer program wrote it. If a batch is damaged, the state ends there,
-/// and the offset is returned: recovery doesn't read segments that were flushed long ago, so this may be the first who
-/// sees it.
-pub(crate) fn producers(
+/// Replays the batches after a snapshot, or all batches if the snapshot cannot be used, for example because a newer
+/// program wrote it. Returns the producer state, and the transactions that the batches abort.
+fn producers(
     log: &Log,
     name: &str,
     snapshot: Option<ProducerSnapshot>,
     mut replay: Replay,
     now: Timestamp,
-) -> Result<Producers, ReadError> {
+) -> Result<(ProducerTable, Vec<AbortedTransaction>), ReadError> {
     let mut table = match snapshot.map(|snapshot| ProducerTable::decode(&snapshot.bytes)) {
         Some(Ok(mut table)) => {
             table.recall_markers(|offset| log.header_at(offset));
@@ -197,18 +195,9 @@ pub(crate) fn producers(
         // The log start may lie inside the first batch, which counts as well.
         None => ProducerTable::new(replay.begins_at()),
     };
-    let (mut aborted, mut damaged) = (Vec::new(), None);
+    let mut aborted = Vec::new();
     for batch in replay {
-        match batch {
-            Ok(batch) => aborted.extend(table.replay(&batch, now)),
-            // The replay ends here.
-            Err(ReadError::Corrupt(damage)) => damaged = Some(damage.offset),
-            Err(error) => return Err(error),
-        }
+        aborted.extend(table.replay(&batch?, now));
     }
-    Ok(Producers {
-        table,
-        aborted,
-        damaged,
-    })
+    Ok((table, aborted))
 }

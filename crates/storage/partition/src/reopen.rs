@@ -56,6 +56,9 @@ pub(crate) struct Remains {
 impl DataDir {
     /// Replaces the log of a stopped replica by the recovered one, and returns the event for the replica.
     pub fn reopen(&self, partition: &NamedPartition, log: &mut Log, shortfall: Shortfall, now: Timestamp) -> Event {
+        if log.is_blocked() && log.failure().is_none() && log.disk().has_dir(log.dir()) {
+            return Event::Reopened(None);
+        }
         // The log's disk redirects its first name to the current one.
         let first_name = NamedPartition {
             id: partition.id,

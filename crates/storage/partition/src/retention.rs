@@ -37,7 +37,8 @@ pub fn delete_expired(
     pressure: Pressure,
     kept_from: Option<Offset>,
 ) -> Option<Expired> {
-    if log.failure() == Some(Failure::Flush) {
+    // A replica that waits for a repair does not know the producers of the records that it would delete.
+    if log.failure() == Some(Failure::Flush) || replica.awaits_repair() || log.is_blocked() {
         return None;
     }
     let committed = if is_planted(Bug::ExpireUncommitted) {

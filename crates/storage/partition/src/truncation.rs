@@ -4,7 +4,7 @@ use klamm_log::{ChangeError, DiskError, Log, ReadError};
 use klamm_replication::{Event, ProducerTable, TierStart, event};
 use klamm_types::{Offset, Timestamp, chain};
 
-use crate::open::{Producers, producers, rebuild_aborted};
+use crate::open::rebuild_state;
 
 /// How a log is to be truncated.
 #[derive(Clone, Debug)]
@@ -37,6 +37,8 @@ pub enum TruncationError {
     Change(#[from] ChangeError),
     #[error("reading the producer state after a truncation")]
     Read(#[from] ReadError),
+    #[error("the log must be repaired first")]
+    Blocked,
 }
 
 impl TruncationError {
@@ -75,21 +77,14 @@ pub fn truncate(
             }
         }
     }
-    let unread = rebuild_aborted(log, name, now)?;
     let (snapshot, replay) = log.producer_state()?;
-    let Producers { table, damaged, .. } = producers(log, name, snapshot, replay, now)?;
+    let table = rebuild_state(log, name, snapshot, replay, now)?.ok_or(TruncationError::Blocked)?;
     let truncated = Event::Truncated(event::Truncated {
         local_start: log.log_start_offset().into(),
         log_end: log.log_end_offset(),
         producers: Box::new(table),
     });
-    let damaged = damaged
-        .into_iter()
-        .chain(unread)
-        .min()
-        .map(|from| Event::DamageFound { from });
-    // First, because the producers and transactions behind the damage are unknown.
-    Ok(damaged.into_iter().chain([truncated]).collect())
+    Ok(vec![truncated])
 }
 
 fn restart(log: &mut Log, at: Offset, below: &ProducerTable) -> Result<(), ChangeError> {

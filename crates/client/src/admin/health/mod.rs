@@ -1,12 +1,13 @@
 //! Finds the problems that leaders and in-sync replicas do not show. This file asks the cluster, and `rules` decides.
 
+mod damage;
 mod recovery;
 mod rules;
 mod storage;
 
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all, join5};
+use futures_util::future::{BoxFuture, join, join_all, join5};
 use futures_util::{StreamExt, stream};
 use klamm_types::ErrorCode;
 use tokio::time::{Instant, timeout_at};
@@ -70,7 +71,7 @@ impl ProblemArea {
 }
 
 impl Admin {
-    /// Offline disks, late backups, partitions with too few replicas, set-aside records, an unfinished recovery, stalled
+    /// Offline disks, damage, late backups, partitions with too few replicas, set-aside records, an unfinished recovery, stalled
     /// queues, streams groups that are not ready, and failed mirrors, the worst first. Topics, groups and brokers that the
     /// user may not describe are not checked.
     ///
@@ -97,15 +98,15 @@ impl Admin {
                 topics,
                 deadline: Instant::now() + SURVEY_TIME_MAX,
             };
-            let (storage, recovery, topics, groups, mirrors) = join5(
-                survey.storage(),
+            let ((storage, damage), recovery, topics, groups, mirrors) = join5(
+                join(survey.storage(), survey.damage()),
                 survey.recovery(),
                 survey.topics(),
                 survey.groups(),
                 survey.mirrors(),
             )
             .await;
-            let mut problems = [storage, recovery, topics, groups, mirrors].concat();
+            let mut problems = [storage, damage, recovery, topics, groups, mirrors].concat();
             problems.sort_by_key(|problem| problem.severity);
             Ok(problems)
         })

@@ -31,7 +31,21 @@ pub(super) struct Retries {
     reopened_at: Moment,
 }
 
+/// The fault and the role of a replica whose log has just been opened.
+pub(super) fn first_state(opened: &OpenedLog) -> (Option<IoFault>, RoleState) {
+    if opened.awaits_repair {
+        (Some(IoFault::Damage), RoleState::Stopped)
+    } else {
+        (None, RoleState::None)
+    }
+}
+
 impl Replica {
+    /// Whether the replica is stopped until its log is repaired.
+    pub fn awaits_repair(&self) -> bool {
+        self.fault == Some(IoFault::Damage)
+    }
+
     pub(super) fn flush_failed(&mut self, now: Now, fault: IoFault, effects: &mut Vec<Effect>) {
         self.retries.flush = true;
         self.postpone_or_stop(now, fault, effects);
@@ -77,7 +91,7 @@ impl Replica {
         if now.moment.since(self.retries.reopened_at) > STABLE_TIME {
             self.retries.doublings = 0;
         }
-        if fault != IoFault::Shortage {
+        if !matches!(fault, IoFault::Shortage | IoFault::Damage) {
             effects.push(Effect::Raise(Alarm::DiskFailed));
         }
         self.end_stale_role(now, effects);
@@ -88,7 +102,13 @@ impl Replica {
     /// Called only once the controller knows of the stop, because a leader cannot resume its epoch.
     pub(super) fn reopen_when_due(&mut self, now: Moment, effects: &mut Vec<Effect>) {
         let retries = &mut self.retries;
-        let delay = self.limits.reopen_delay * (1 << retries.doublings);
+        // The attempts before the repair cost nothing.
+        let doublings = if self.fault == Some(IoFault::Damage) {
+            0
+        } else {
+            retries.doublings
+        };
+        let delay = self.limits.reopen_delay * (1 << doublings);
         if !retries.is_reopening && *retries.at.get_or_insert(now + delay) <= now {
             retries.at = None;
             retries.is_reopening = true;
@@ -104,6 +124,7 @@ impl Replica {
         let known_damage = self.damaged_from.map(|from| from.min(opened.log_end));
         self.damaged_from = known_damage.into_iter().chain(opened.damaged_from).min();
         self.damage_reported = false;
+        (self.fault, self.role) = first_state(&opened);
         let stopped = std::mem::replace(&mut self.log, LogState::new(*opened, self.limits.producer_ids_max));
         self.log.flushes_given = stopped.flushes_given;
         self.log.mark_told();
@@ -112,8 +133,6 @@ impl Replica {
             reopened_at: now,
             ..Retries::default()
         };
-        self.fault = None;
-        self.role = RoleState::None;
         self.tier_work.forget_state();
         if let Some(view) = self.view.take() {
             self.tier_changed(&view);

@@ -5,15 +5,16 @@
 //!   None      Leader             the image names this broker in an unused epoch; no append or truncation is pending;
 //!                                the log agrees with the tier
 //!   None      Follower           the image names another leader; no append or truncation is pending
-//!   Leader    None               the leader or its epoch changed, this broker registered again, or damage was found
-//!   Follower  None               the leader or its epoch changed, this broker registered again, or damage was found
-//!   any       Stopped            the disk failed
+//!   Leader    None               the leader or its epoch changed, this broker registered again, or the log must be copied again
+//!   Follower  None               the leader or its epoch changed, this broker registered again, or the log must be copied again
+//!   any       Stopped            the disk failed, or damage hides the producers
 //!   Stopped   None               the log has been recovered
 //! ```
 //!
 //! A role never changes directly into another one. It passes through `None`, so that the old role has ended, and
 //! pending appends and truncations have finished, before the new role begins.
 
+mod damaged_reads;
 mod expiry;
 mod faults;
 mod log_reports;
@@ -35,8 +36,7 @@ use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, LogStartOffset, Moment, N
 
 use crate::effect::{Effect, Lane, Role};
 use crate::event::{
-    self, AlterAttempt, AlterOutcome, AppendId, Event, Isolation, Now, Produce, PushFailure, Subscribe,
-    SubscriptionNumber,
+    self, AlterAttempt, AlterOutcome, AppendId, Event, Isolation, Now, Produce, Subscribe, SubscriptionNumber,
 };
 use crate::follower::Follower;
 use crate::io_fault::IoFault;
@@ -84,6 +84,7 @@ pub struct Replica {
     damaged_from: Option<Offset>,
     /// The controller has recorded the damage.
     damage_reported: bool,
+    damaged_reads: Option<Box<damaged_reads::DamagedReads>>,
     report_at: Option<Moment>,
     parked_subscriptions: Vec<Subscribe>,
     fetches: ParkedFetches,
@@ -132,6 +133,7 @@ impl Replica {
     /// Creates a replica from a recovered log. It has no role until the first metadata image.
     pub fn open(me: NodeId, broker_epoch: BrokerEpoch, limits: Limits, opened: OpenedLog) -> Replica {
         let damaged_from = opened.damaged_from;
+        let (fault, role) = faults::first_state(&opened);
         let mut log = LogState::new(opened, limits.producer_ids_max);
         if broker_epoch != BrokerEpoch::NONE {
             log.mark_told();
@@ -143,13 +145,14 @@ impl Replica {
             view: None,
             damaged_from,
             log,
-            role: RoleState::None,
+            role,
             newest_epoch: LeaderEpoch::NONE,
             led_epoch: LeaderEpoch::NONE,
-            fault: None,
+            fault,
             retries: Default::default(),
             reporting: None,
             damage_reported: false,
+            damaged_reads: None,
             report_at: None,
             parked_subscriptions: Vec::new(),
             fetches: ParkedFetches::default(),
@@ -237,6 +240,7 @@ impl Replica {
             Event::LogStartStored { log_start } => self.log.log_start_stored(log_start),
             Event::TombstonesExpired { below } => self.tombstones_expired(now, below, effects),
             Event::RecopyOffsetStored { offset } => self.recopy_offset_stored(offset),
+            Event::ReadDamaged { from } => self.read_damaged(now.moment, from, effects),
             Event::DamageFound { from } => self.damaged(now, from, effects),
 
             Event::SubscribeAnswered(answered) => self.following(now, effects, |to, ctx| to.answered(ctx, answered)),
@@ -357,18 +361,6 @@ impl Replica {
         self.leading(now, effects, |leader, ctx| {
             leader.subscription_ended(ctx, ended, broker_epoch);
         });
-    }
-
-    fn push_failed(&mut self, now: Now, failed: event::PushFailed, effects: &mut Vec<Effect>) {
-        let RoleState::Leader(leader) = &mut self.role else {
-            return;
-        };
-        leader.push_failed(&mut context!(self, now, effects), failed);
-        match failed.failure {
-            PushFailure::Damaged { from } => self.damaged(now, from, effects),
-            PushFailure::Disk(IoFault::Shortage) | PushFailure::OutOfRange | PushFailure::Stream => {}
-            PushFailure::Disk(fault) => self.stop(now, fault, effects),
-        }
     }
 
     fn alter_answered(&mut self, now: Now, attempt: AlterAttempt, outcome: AlterOutcome, effects: &mut Vec<Effect>) {

@@ -41,6 +41,10 @@ impl Replica {
         self.log.has_no_mark()
     }
 
+    pub fn node(&self) -> NodeId {
+        self.me
+    }
+
     pub fn role(&self) -> Role {
         match &self.role {
             RoleState::None => Role::None,

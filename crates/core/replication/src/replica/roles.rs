@@ -118,6 +118,11 @@ impl Replica {
     }
 
     pub(super) fn damaged(&mut self, now: Now, from: Offset, effects: &mut Vec<Effect>) {
+        if self.awaits_repair() {
+            // The truncation rebuilds the producers.
+            (self.fault, self.role) = (None, RoleState::None);
+            self.retries = Default::default();
+        }
         if self.damaged_from.is_none_or(|known| from < known) {
             self.damaged_from = Some(from);
             self.damage_reported = false;

@@ -5,6 +5,7 @@ mod packs;
 mod partition;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -13,12 +14,14 @@ use klamm_broker::backup_port::{BackupPort, ShardCommits};
 use klamm_broker::tier::TierError;
 use klamm_proto::peer::v1::backup_request::Step;
 use klamm_proto::peer::v1::{BackupPartitions, BackupRepair, BackupReply, BackupRequest, BackupUploads};
+use klamm_record::Batch;
 use klamm_restore_points::schedule;
 use klamm_restore_points::survey::clusters::{self, FoundPoint, Points};
 use klamm_tiering::Listing;
-use klamm_types::{EpochStarts, ErrorCode, NodeId, TopicPartition};
+use klamm_types::{EpochStarts, ErrorCode, NodeId, Offset, TopicPartition};
 use parking_lot::Mutex;
 
+use crate::copies;
 use crate::failure::Failure;
 use crate::messages::{partition_of, reading_at, reading_message, shard_message};
 use job::Job;
@@ -217,6 +220,23 @@ impl Backups for Leader {
     fn unowned(&self) -> BoxFuture<'_, Result<Vec<String>, RequestError>> {
         Box::pin(async move {
             clusters::unowned(&self.port.tier().objects(), &self.port.image())
+                .await
+                .map_err(storage_error)
+        })
+    }
+
+    fn batches(
+        &self,
+        partition: TopicPartition,
+        offsets: Range<Offset>,
+    ) -> BoxFuture<'_, Result<Vec<Batch>, RequestError>> {
+        Box::pin(async move {
+            let Some(point) = self.port.image().last_restore_point().map(|point| point.key.clone()) else {
+                return Ok(Vec::new());
+            };
+            // A broker with the wrong bucket would find nothing, which must not count as the absence of a copy.
+            self.port.tier().ready().await.map_err(storage_error)?;
+            copies::read(&self.port.tier().objects(), &point, partition, offsets)
                 .await
                 .map_err(storage_error)
         })

@@ -1,8 +1,11 @@
 //! The requests that `klamm-backup` answers. That crate builds on the broker, so it registers itself when it starts.
 
+use std::ops::Range;
+
 use futures_util::future::BoxFuture;
 use klamm_proto::peer::v1::{BackupReply, BackupRequest};
-use klamm_types::Timestamp;
+use klamm_record::Batch;
+use klamm_types::{Offset, Timestamp, TopicPartition};
 
 use super::RequestError;
 
@@ -12,6 +15,13 @@ pub trait Backups: Send + Sync {
 
     /// Lists the restore points in the bucket, newest first. The caller checks access.
     fn points(&self) -> BoxFuture<'_, Result<Vec<ListedPoint>, RequestError>>;
+
+    /// Some of the newest restore point's batches from the first offset on; none if it lacks that offset.
+    fn batches(
+        &self,
+        partition: TopicPartition,
+        offsets: Range<Offset>,
+    ) -> BoxFuture<'_, Result<Vec<Batch>, RequestError>>;
 
     /// Tries each kind of request on this broker's bucket. The caller checks access.
     fn probe(&self) -> BoxFuture<'_, Result<(), RequestError>>;

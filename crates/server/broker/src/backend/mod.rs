@@ -12,6 +12,7 @@ mod mirrors;
 mod producers;
 mod quorum;
 mod records;
+mod scrub;
 mod shares;
 mod transactions;
 
@@ -30,6 +31,7 @@ pub use mirrors::{
 pub use producers::Producers;
 pub use quorum::{Endpoint, Quorum, QuorumDescription, QuorumNode, QuorumReplica, VoterChange};
 pub use records::{ProduceTicket, Records};
+pub use scrub::{Attempt, DamagedReplica, GiveUp, Obstacle, Scrub, ScrubStatus};
 pub use shares::{ShareFetch, ShareLimits, SharePart, ShareRequest, ShareResult, SharedRecords, Shares};
 pub use transactions::{TransactionalOffsets, Transactions};
 
@@ -38,6 +40,11 @@ pub trait Backend:
     LocalNode + Metadata + Records + Producers + Groups + Shares + Transactions + Quorum + 'static
 {
     fn mirrors(&self) -> &MirrorSlot;
+
+    /// `None` for a backend without logs.
+    fn scrub(&self) -> Option<&dyn Scrub> {
+        None
+    }
 
     /// `None` on a broker without a bucket.
     fn backups(&self) -> Option<Arc<dyn Backups>> {

@@ -12,11 +12,11 @@ use crate::backend::Backups;
 impl Coordinators {
     /// `None` on a broker without a bucket, and while the node starts or stops.
     pub fn backups(&self) -> Option<Arc<dyn Backups>> {
-        self.0.backups.get()?.upgrade()
+        self.0.partitions.backups().get()?.upgrade()
     }
 
     pub(crate) fn set_backups(&self, backups: &Arc<dyn Backups>) {
-        self.0.backups.get_or_init(|| Arc::downgrade(backups));
+        self.0.partitions.backups().get_or_init(|| Arc::downgrade(backups));
     }
 
     pub(crate) fn commit_gate(&self) -> &CommitGate {
@@ -33,7 +33,7 @@ impl Coordinators {
 }
 
 pub(super) async fn answer(inner: &Inner, request: BackupRequest) -> BackupReply {
-    match inner.backups.get().and_then(|backups| backups.upgrade()) {
+    match inner.partitions.backups().get().and_then(|backups| backups.upgrade()) {
         Some(backups) => backups.answer(request).await,
         None => BackupReply {
             refusal: "it has no bucket, or is starting or stopping".to_owned(),

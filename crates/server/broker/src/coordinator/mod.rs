@@ -129,8 +129,6 @@ pub(crate) struct Inner {
     peers: Peers,
     dead_letters: DeadLetterWriter,
     commit_gate: CommitGate,
-    /// Weak, because the implementation holds the coordinators.
-    backups: OnceLock<Weak<dyn Backups>>,
     stopping: watch::Sender<bool>,
     history: mpsc::Sender<history::Entry>,
     /// Held while somebody's question about a group is answered.
@@ -152,7 +150,6 @@ impl Coordinators {
             internal_topics,
             dead_letters: DeadLetterWriter::new(parts.controllers),
             commit_gate: CommitGate::default(),
-            backups: OnceLock::new(),
             groups: Shards::default(),
             transactions: Shards::default(),
             producer_ids: parts.producer_ids,

@@ -90,6 +90,18 @@ crate::metrics! {
     replicas_recovered: Counter, "replicas";
     /// Appends and flushes that must be retried because the broker was out of file descriptors or memory.
     writes_postponed: Counter, "writes";
+    /// Bytes that the scrub has read from the disks.
+    scrubbed_bytes: Counter, "bytes";
+    /// The longest time for which a data directory has had no complete pass of the scrub.
+    scrub_age_seconds: Gauge, "seconds";
+    /// Damaged segments that could not be repaired yet; see `klamm scrub status`.
+    damaged_segments: Gauge, "segments";
+    /// Segments in which a read, a recovery or the scrub has found damage.
+    damaged_segments_found: Counter, "segments";
+    /// Damaged segments that were repaired without a loss.
+    segments_repaired: Counter, "segments";
+    /// Damaged offsets that an operator has given up.
+    offsets_given_up: Counter, "offsets";
     /// Segments deleted by retention.
     segments_deleted: Counter, "segments";
     /// Successful compaction runs.

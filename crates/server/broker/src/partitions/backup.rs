@@ -1,5 +1,6 @@
 //! A backup's questions about partitions, in the caller's task. `BackupPort` describes them.
 
+use std::sync::{OnceLock, Weak};
 use std::time::Duration;
 
 use klamm_log::Log;
@@ -12,6 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Partitions;
 use super::state::command::{Command, Visitor};
 use super::state::health::HangTolerance;
+use crate::backend::Backups;
 
 /// The partitions of a worker that takes longer are left out.
 const ANSWER_MAX: Duration = Duration::from_secs(4);
@@ -67,6 +69,10 @@ impl Partitions {
         workers
             .reply(workers.owner(partition), HangTolerance::Read, answer)
             .await
+    }
+
+    pub(crate) fn backups(&self) -> &OnceLock<Weak<dyn Backups>> {
+        &self.shared.backups
     }
 
     pub(crate) fn compaction_holds(&self) -> &CompactionHolds {

@@ -18,6 +18,7 @@ mod read;
 mod recovery_progress;
 mod replicate;
 mod requests;
+mod scrub;
 mod share;
 mod start;
 mod state;
@@ -38,6 +39,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use klamm_metadata::Image;
+use klamm_proto::repair::v1::repair_server::RepairServer;
 use klamm_replication::event::TransactionVerified;
 use klamm_replication::{AlterPartition, Event, VerificationAttempt};
 use klamm_transport::Dialer;
@@ -47,6 +49,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
 use crate::api::PartitionRole;
+use crate::backend::Scrub;
 use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::replica_streams::{Identity, ReplicaService};
@@ -65,7 +68,7 @@ pub use klamm_replication::AlterOutcome;
 pub use requests::produce::{CoordinatorTicket, Ticket, Tickets};
 pub use start::{RecoveryReports, StartError};
 pub use state::command::AcceptedAt;
-pub use state::config::{Capacity, DirectoryConfig, PartitionsConfig};
+pub use state::config::{Capacity, DirectoryConfig, PartitionsConfig, ScrubConfig};
 pub use state::directory::DirectoryStatus;
 pub use state::shared::Shared;
 pub use state::shares::{DeadLetterCall, ShareStatus, ShareStoreCall, ShareStoreId};
@@ -141,6 +144,14 @@ impl Partitions {
     /// the `grpc` module, and run on the data runtime.
     pub fn replica_service(&self) -> ReplicaService<Shared> {
         ReplicaService::server(Arc::clone(&self.shared))
+    }
+
+    pub(crate) fn repair_service(&self) -> RepairServer<scrub::RepairService> {
+        scrub::RepairService::server(Arc::clone(&self.shared))
+    }
+
+    pub fn scrub(&self) -> &dyn Scrub {
+        &*self.shared
     }
 
     pub(crate) fn node(&self) -> NodeId {

@@ -32,6 +32,8 @@ use super::{Partitions, recovery_progress};
 use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::pace::turns::Turns;
+use crate::partitions::scrub::Scrubbers;
+use crate::partitions::state::scrubbing::Scrubbing;
 use crate::replica_streams::Streams;
 use crate::replica_streams::followers::Followers;
 use crate::replica_streams::links::Links;
@@ -147,6 +149,7 @@ fn make_shared(
         unverified: Mailbox::default(),
         compaction_holds: Default::default(),
         sharing: Sharing::default(),
+        backups: Default::default(),
         tier: config.tier.clone(),
         config,
     })
@@ -159,12 +162,14 @@ fn open_directory(
     (clock, health): (Clock, Health),
 ) -> Result<Directory, StartError> {
     let workers = config.data_threads.count();
+    let data = Arc::new(DataDir::open(Arc::clone(&given.disk), &given.path)?);
     Ok(Directory {
         id: given.id,
         number,
         file_system: given.file_system,
         workers: number * workers..(number + 1) * workers,
-        data: Arc::new(DataDir::open(Arc::clone(&given.disk), &given.path)?),
+        scrubbing: Scrubbing::new(klamm_partition::ScrubProgress::load(&data, clock.wall().time)),
+        data,
         space: Space::open(Arc::clone(&given.disk), &given.path, config.space).map_err(StartError::Space)?,
         threads: Threads::start(config, workers).map_err(StartError::Threads)?,
         health: Arc::new(health),
@@ -290,12 +295,16 @@ fn run(shared: &Arc<Shared>, directory: &Arc<Directory>) -> std::io::Result<Hous
             shared.config.data_threads.of_worker(index).spawn(work);
         }
     }
+    let scrubbers = Scrubbers::start(shared, directory)?;
     let (stop, stopped) = mpsc::channel();
     let (shared, here) = (Arc::clone(shared), Arc::clone(directory));
     let builder = std::thread::Builder::new().name("klamm-housekeeper".to_owned());
     Ok(Housekeeper {
         directory: Arc::clone(directory),
-        thread: builder.spawn(move || keep_house(&shared, &here, &stopped))?,
+        thread: builder.spawn(move || {
+            keep_house(&shared, &here, &stopped);
+            drop(scrubbers);
+        })?,
         stop,
     })
 }

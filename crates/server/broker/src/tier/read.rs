@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use klamm_bucket::Cause;
 use klamm_log::TimestampOffset;
-use klamm_partition::{ReadFailure, TieredRead, TieredSearch};
+use klamm_partition::{ReadFailure, Records, TieredRead, TieredSearch};
 use klamm_tiering::read::{Blocks, Cache, Candidate, Download, Failure, Receipt, Statistics};
 use klamm_tiering::{Address, Manifest};
 use klamm_types::{ErrorCode, Moment, TopicPartition};
@@ -96,6 +96,20 @@ impl Tier {
         for download in self.0.reads.with_cache(Cache::downloads) {
             let tier = self.clone();
             self.spawn(async move { tier.download(download).await });
+        }
+    }
+
+    /// Waits for the records of a read. The caller limits the time.
+    pub(crate) async fn read(&self, read: &TieredRead) -> Result<Records, ReadFailure> {
+        loop {
+            let downloaded = self.0.reads.stripe(read.partition()).notified();
+            let polled = self.poll(read)?.map(|blocks| read.records(&blocks));
+            polled.iter().for_each(|(_, receipt)| self.delivered(receipt));
+            self.start_downloads();
+            match polled {
+                Some((records, _)) => return Ok(records),
+                None => drop(tokio::time::timeout(Cache::POLL_INTERVAL, downloaded).await),
+            }
         }
     }
 

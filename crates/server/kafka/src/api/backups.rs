@@ -194,10 +194,10 @@ fn description(image: &Image) -> ManageBackupsResponse<'_> {
     }
 }
 
-fn signed(number: u64) -> i64 {
+pub(super) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-fn refuse<T>(code: ErrorCode, message: String) -> Result<T, RequestError> {
+pub(super) fn refuse<T>(code: ErrorCode, message: String) -> Result<T, RequestError> {
     Err(RequestError { code, message })
 }

@@ -34,6 +34,7 @@ pub(crate) mod reassignments;
 pub(crate) mod replicas;
 pub(crate) mod resets;
 pub(crate) mod sasl;
+pub(crate) mod scrub;
 pub(crate) mod share_fetch;
 pub(crate) mod share_groups;
 pub(crate) mod share_offsets;

@@ -6,6 +6,7 @@ mod plans;
 mod quotas;
 mod replicas;
 mod resets;
+mod scrub;
 mod share_offsets;
 mod streams;
 
@@ -84,6 +85,7 @@ pub(super) fn reader(key: ApiKey) -> Option<fn(&Exchange) -> Changes> {
         ApiKey::DeleteAcls => delete_rules,
         ApiKey::UpdateFeatures => change_features,
         ApiKey::ManageMirror => mirrors::manage_mirror,
+        ApiKey::ManageScrub => scrub::manage_scrub,
         ApiKey::ManageBackups => mirrors::manage_backups,
         ApiKey::ManagePlan => plans::manage_plan,
         ApiKey::AddRaftVoter => add_voter,

@@ -44,6 +44,7 @@ async fn every_version_lists_what_is_served() {
                     | klamm_wire::ApiKey::ManageMirror
                     | klamm_wire::ApiKey::UndoOffsetReset
                     | klamm_wire::ApiKey::ManageBackups
+                    | klamm_wire::ApiKey::ManageScrub
                     | klamm_wire::ApiKey::ManageDeletedTopics
             )
         })

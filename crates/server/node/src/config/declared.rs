@@ -289,6 +289,11 @@ settings! {
     /// The maximum rate at which compaction reads on this node, which also bounds its writes. New data is read twice. 0
     /// means no limit, which can stall producers for hundreds of milliseconds.
     compaction_bytes_per_second_max: u64 = 32 << 20, "bytes/s", "0, or 1048576 or more", |&rate| rate == 0 || rate >= 1 << 20;
+    /// The maximum rate at which the background scrub rereads each data directory. The scrub is slower while the disk is
+    /// busy with writes. 0 turns it off.
+    scrub_bytes_per_second: u64 = 16 << 20, "bytes/s", "0, or 65536 or more", |&rate| rate == 0 || rate >= 1 << 16;
+    /// The time from the end of one pass of the background scrub to the start of the next.
+    scrub_interval_ms: u64 = 604_800_000, "ms", "100 to 31536000000", |&ms| (100..=31_536_000_000).contains(&ms);
     /// Threads for recovery, retention and followers' cold reads; consumers get as many again.
     /// 0 means one per data thread, and at least two.
     background_threads: usize = 0, "threads", "0 to 64", |&count| count <= 64;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::rewrite::{NewIndex, REPLACED, Rewritten};
 use super::{CompactedTo, join, progress};
 use crate::error::{ChangeError, DiskError, Failure};
-use crate::files::Part;
+use crate::files::{Part, SegmentFiles};
 use crate::log::Log;
 use crate::names;
 use crate::retention::Removed;
@@ -34,7 +34,7 @@ pub enum Exchanged {
 
 impl Log {
     /// Puts the new files of one segment in place. A segment that retention has deleted in the meantime is skipped. If
-    /// the log was truncated, the topic is no longer compacted, or segments can't be joined, the rest stays as it is.
+    /// the log was truncated or is damaged, the topic is no longer compacted, or segments can't be joined, the rest stays as it is.
     /// Reads in progress finish, or fail with an error that asks the caller to read again. Waits for the disk.
     ///
     /// # Errors
@@ -44,7 +44,8 @@ impl Log {
             done.discard();
             return Err(ChangeError::Failed(Failure::Flush));
         }
-        if done.revision != self.shared.revision()
+        if done.revision != self.shared.content_revision()
+            || self.needs_repair()
             || self.config.compaction.is_none()
             || self.check_descriptors().is_err()
         {
@@ -60,7 +61,7 @@ impl Log {
             return Ok(Exchanged::Wholly(done.outcome));
         };
         let count = rewritten.old.len();
-        let number = self.place_of(&rewritten);
+        let number = self.place_of(&rewritten.old);
         let begun = match number {
             // The disk may be full. The tombstones then stay until the next run.
             Some(_)
@@ -97,13 +98,13 @@ impl Log {
     }
 
     /// Where the segments to be replaced are, if all are still there.
-    fn place_of(&self, rewritten: &Rewritten) -> Option<usize> {
+    pub(crate) fn place_of(&self, old: &[Arc<SegmentFiles>]) -> Option<usize> {
         let (_, closed) = self.segments.split_last().expect("a log has a segment at any time");
         let are_there = |segments: &[Segment]| {
-            let mut pairs = segments.iter().zip(&rewritten.old);
+            let mut pairs = segments.iter().zip(old);
             pairs.all(|(segment, old)| Arc::ptr_eq(&segment.files, old))
         };
-        closed.windows(rewritten.old.len()).position(are_there)
+        closed.windows(old.len()).position(are_there)
     }
 
     /// Returns false if the note about it can't be written, for example because the disk is full.
@@ -120,8 +121,8 @@ impl Log {
 
     /// Gives the old batches a second name. Otherwise the file system would free up to a gigabyte during the exchange, and
     /// delay every write meanwhile; so they are removed later, in pieces.
-    fn keep_for_removal(&mut self, rewritten: &Rewritten) {
-        for old in &rewritten.old {
+    pub(crate) fn keep_for_removal(&mut self, segments: &[Arc<SegmentFiles>]) {
+        for old in segments {
             let kept = names::path(&self.dir, old.base(), names::REPLACED_LOG);
             if self.disk.link(&old.path(Part::Log), &kept).is_ok() {
                 self.replaced.push(Removed {
@@ -136,10 +137,8 @@ impl Log {
     fn exchange(&mut self, number: usize, rewritten: Rewritten) -> Result<u64, DiskError> {
         let (base, end, count) = (rewritten.segment.base, rewritten.segment.end, rewritten.old.len());
         self.shared.next_layout();
-        self.keep_for_removal(&rewritten);
-        if rewritten.aborted != NewIndex::Same {
-            rewritten.old.iter().for_each(|files| files.replace_index());
-        }
+        self.keep_for_removal(&rewritten.old);
+        rewritten.old.iter().for_each(|files| files.retire());
         let is_new = |suffix: &&str| *suffix != names::TXN_INDEX || rewritten.aborted != NewIndex::Same;
         for suffix in REPLACED.into_iter().filter(is_new) {
             let from = names::replacement(&self.dir, base, suffix);
@@ -173,6 +172,7 @@ impl Log {
         let size = rewritten.segment.size;
         let replaced = self.segments.splice(number..number + count, [rewritten.segment]);
         let before: u64 = replaced.map(|segment| segment.size).sum();
+        self.list_replacements(&self.segments[number..=number]);
         let recent = self.recent.get_mut();
         for old in &rewritten.old {
             old.release();

@@ -4,7 +4,8 @@
 //! files hold the same offsets. So the file `joining-segments` says from before the first rename until after the last
 //! removal which segments become one, and the next start finishes what was begun.
 
-use std::path::Path;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 
 use klamm_types::Offset;
 
@@ -18,6 +19,9 @@ use crate::segment::SegmentView;
 use crate::truncate::remove_segment_files;
 
 const JOINING: &str = "joining-segments";
+const REPAIR: &str = " repair";
+
+type TemporaryName = fn(&Path, Offset, &str) -> PathBuf;
 
 /// How many segments, from the first on, fit into one and into the free space. At least one.
 pub(super) fn joinable(views: &[SegmentView], config: &LogConfig, space_bytes: u64) -> usize {
@@ -41,6 +45,28 @@ pub(super) fn begin(disk: &dyn Disk, dir: &Path, base: Offset, end: Offset) -> R
     write_atomically(disk, &path, text.as_bytes()).map_err(DiskError::at("writing", &path))
 }
 
+/// Like [`begin`], for all segments of a repair.
+pub(crate) fn begin_repair(
+    disk: &dyn Disk,
+    dir: &Path,
+    segments: impl Iterator<Item = Range<Offset>>,
+) -> Result<(), DiskError> {
+    let path = dir.join(JOINING);
+    let lines: Vec<String> = segments
+        .map(|offsets| format!("{} {}{REPAIR}\n", offsets.start, offsets.end))
+        .collect();
+    write_atomically(disk, &path, lines.concat().as_bytes()).map_err(DiskError::at("writing", &path))
+}
+
+fn parse(line: &str) -> Option<(Range<Offset>, TemporaryName)> {
+    let (numbers, temporary): (_, TemporaryName) = match line.strip_suffix(REPAIR) {
+        Some(numbers) => (numbers, names::repaired),
+        None => (line, names::replacement),
+    };
+    let (base, end) = numbers.split_once(' ')?;
+    Some((Offset(base.parse().ok()?)..Offset(end.parse().ok()?), temporary))
+}
+
 /// Removes the segments whose batches the first one has taken over, then the note.
 pub(super) fn end(disk: &dyn Disk, dir: &Path, others: impl Iterator<Item = Offset>) -> Result<(), DiskError> {
     for base in others {
@@ -61,25 +87,30 @@ pub(crate) fn finish(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
         return Ok(());
     };
     let text = String::from_utf8_lossy(&note);
-    let numbers = text.trim_end().split_once(' ');
-    let range = numbers.and_then(|(base, end)| Some((Offset(base.parse().ok()?), Offset(end.parse().ok()?))));
-    let Some((base, until)) = range else {
+    let Some(lines) = text.lines().map(parse).collect::<Option<Vec<_>>>() else {
         // It was written whole, so somebody has changed it. Overlapping segments are then reported as damage.
         tracing::warn!(path = %path.display(), "the record of merged segments cannot be read");
         return Ok(());
     };
     let entries = disk.list(dir).map_err(DiskError::at("listing", dir))?;
-    for suffix in REPLACED {
-        let from = names::replacement(dir, base, suffix);
-        if entries.iter().any(|entry| from.ends_with(&entry.name)) {
-            let to = names::path(dir, base, suffix);
-            disk.rename(&from, &to).map_err(DiskError::at("renaming", &from))?;
+    for (offsets, temporary) in &lines {
+        for suffix in REPLACED {
+            let from = temporary(dir, offsets.start, suffix);
+            if entries.iter().any(|entry| from.ends_with(&entry.name)) {
+                let to = names::path(dir, offsets.start, suffix);
+                disk.rename(&from, &to).map_err(DiskError::at("renaming", &from))?;
+            }
         }
     }
+    let is_joined = |base| {
+        lines
+            .iter()
+            .any(|(offsets, _)| offsets.start < base && base < offsets.end)
+    };
     disk.sync_dir(dir)
         .map_err(DiskError::at("syncing the directory", dir))?;
     let others = entries.iter().filter_map(|entry| match names::kind(&entry.name) {
-        FileKind::Log(other) if other > base && other < until => Some(other),
+        FileKind::Log(other) if is_joined(other) => Some(other),
         _ => None,
     });
     end(disk, dir, others)

@@ -11,7 +11,7 @@ use std::path::Path;
 use klamm_record::crc32c;
 use klamm_types::Offset;
 
-use crate::disk::{Disk, read_small, write_cache};
+use crate::disk::{Disk, read_checked_file, write_cache};
 use crate::error::DiskError;
 use crate::segment::Segment;
 
@@ -30,7 +30,7 @@ pub(crate) fn store(disk: &dyn Disk, dir: &Path, offset: Offset, segments: &[Seg
 /// The stored offset. A file that is damaged, or does not fit the segments, is removed.
 pub(crate) fn load(disk: &dyn Disk, dir: &Path, segments: &[Segment]) -> Result<Option<Offset>, DiskError> {
     let path = dir.join(FILE);
-    let Some(bytes) = read_small(disk, &path).map_err(DiskError::at("reading", &path))? else {
+    let Some(bytes) = read_checked_file(disk, &path).map_err(DiskError::at("reading", &path))? else {
         return Ok(None);
     };
     let fits = |&(offset, size): &(Offset, u64)| {

@@ -9,7 +9,7 @@ use std::path::Path;
 use klamm_record::crc32c;
 use klamm_types::Offset;
 
-use crate::disk::{Disk, read_small, write_atomically};
+use crate::disk::{Disk, read_checked_file, write_atomically};
 use crate::error::DiskError;
 use crate::log::Log;
 
@@ -32,9 +32,18 @@ impl RecopyOffset {
         }
     }
 
+    /// Corrects an older version of the file by the segment list's copy of the offset.
+    pub fn at_least(self, listed: Offset) -> RecopyOffset {
+        if listed > self.offset {
+            RecopyOffset::without_file(listed)
+        } else {
+            self
+        }
+    }
+
     pub fn load(disk: &dyn Disk, dir: &Path, compacted_to: Offset) -> Result<RecopyOffset, DiskError> {
         let path = dir.join(FILE);
-        let bytes = read_small(disk, &path).map_err(DiskError::at("reading", &path))?;
+        let bytes = read_checked_file(disk, &path).map_err(DiskError::at("reading", &path))?;
         let stored = bytes.as_deref().and_then(decode);
         if stored.is_none() {
             tracing::warn!(path = %path.display(), "the file is damaged; using the compacted offset instead");
@@ -58,6 +67,9 @@ impl Log {
     /// # Errors
     /// The file has either the old or the new offset.
     pub fn store_recopy_offset(&mut self, offset: Offset) -> Result<(), DiskError> {
+        if offset < self.recopy.offset {
+            self.store_list(|list| list.recopy_offset = list.recopy_offset.min(offset))?;
+        }
         if !self.recopy.is_stored || self.recopy.offset != offset {
             let path = self.dir.join(FILE);
             self.recopy.is_stored = false;
@@ -74,7 +86,7 @@ impl Log {
     }
 
     /// Records that the log is about to lose tombstones or markers below this offset.
-    pub(super) fn expire_tombstones(&mut self, below: Offset) -> Result<(), DiskError> {
+    pub(crate) fn expire_tombstones(&mut self, below: Offset) -> Result<(), DiskError> {
         self.store_recopy_offset(self.recopy.offset.max(below))?;
         self.recopy.newly_expired = self.recopy.newly_expired.max(Some(below));
         Ok(())

@@ -16,9 +16,9 @@ use super::pace::Pace;
 use super::transactions::Aborted;
 use crate::aborted::{self, Entries};
 use crate::config::LogConfig;
-use crate::disk::{Disk, DiskFile, OpenMode, remove_if_present};
+use crate::disk::{Disk, DiskFile, remove_if_present};
 use crate::error::{DamageKind, DiskError};
-use crate::files::{Part, SegmentFiles};
+use crate::files::{Part, SegmentFiles, open_empty};
 use crate::names;
 use crate::scan::{BatchScan, Expected, ScanError, Wait};
 use crate::segment::{ReadFault, Segment, SegmentView};
@@ -42,7 +42,7 @@ impl Rewritten {
 }
 
 /// The transaction index of a rewritten segment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum NewIndex {
     /// It stays as it is.
     Same,
@@ -130,6 +130,7 @@ pub(super) const REPLACED: [&str; 4] = [names::TXN_INDEX, names::INDEX, names::T
 
 fn copy(view: &SegmentView, judge: &mut Judge<'_>, writer: &mut SegmentWriter) -> Result<(), RewriteFault> {
     let (extent, source) = OnePass::over(view).map_err(RewriteFault::Read)?;
+    extent.check_size().map_err(|error| RewriteFault::Read(error.into()))?;
     let mut scan = BatchScan::new(extent, Some(view.base));
     loop {
         let next = scan.next().map_err(|error| RewriteFault::Read(error.into()))?;
@@ -316,7 +317,11 @@ impl SegmentWriter {
             self.segment.end, last.end,
             "a rewritten segment covers the same offsets as before"
         );
-        self.write_indexes().map_err(RewriteFault::Write)?;
+        let base = self.segment.base;
+        let path = |suffix: &str| names::replacement(&self.dir, base, suffix);
+        self.segment
+            .write_indexes_to(&*self.disk, path)
+            .map_err(RewriteFault::Write)?;
         let aborted = self.write_aborted().map_err(RewriteFault::Write)?;
         let files = SegmentFiles::new(self.disk.clone(), self.dir.clone(), self.segment.base);
         let mut segment = std::mem::replace(&mut self.segment, Segment::new(files));
@@ -346,19 +351,6 @@ impl SegmentWriter {
         Ok(())
     }
 
-    fn write_indexes(&mut self) -> Result<(), DiskError> {
-        let base = self.segment.base;
-        self.segment.add_time_entry();
-        let path = names::replacement(&self.dir, base, names::INDEX);
-        let file = open_empty(&*self.disk, &path)?;
-        let written = self.segment.index.finish(&*file).and_then(|()| file.sync_data());
-        written.map_err(DiskError::at("writing", &path))?;
-        let path = names::replacement(&self.dir, base, names::TIME_INDEX);
-        let file = open_empty(&*self.disk, &path)?;
-        let written = self.segment.times.finish(&*file).and_then(|()| file.sync_data());
-        written.map_err(DiskError::at("writing", &path))
-    }
-
     fn write_aborted(&self) -> Result<NewIndex, DiskError> {
         let path = names::replacement(&self.dir, self.segment.base, names::TXN_INDEX);
         if !self.index_changed {
@@ -370,13 +362,4 @@ impl SegmentWriter {
         let written = aborted::write_whole(&*file, &self.aborted);
         written.map(NewIndex::Replaced).map_err(DiskError::at("writing", &path))
     }
-}
-
-/// Opens an empty file. An earlier run that did not finish may have left one of the same name.
-fn open_empty(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>, DiskError> {
-    let file = disk
-        .open(path, OpenMode::Create)
-        .map_err(DiskError::at("opening", path))?;
-    file.set_size(0).map_err(DiskError::at("emptying", path))?;
-    Ok(file)
 }

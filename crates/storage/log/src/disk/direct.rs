@@ -1,4 +1,4 @@
-//! Appends to an ordinary file with direct I/O.
+//! Appends to an ordinary file, and reads it for a scrub, with direct I/O.
 //!
 //! Direct I/O needs whole blocks from aligned memory. So the whole blocks are copied into a buffer and written directly,
 //! and the partial blocks at both ends go through the page cache. The two kinds of write never share a block.
@@ -95,6 +95,27 @@ fn fill(mut piece: &mut [u8], buffers: &[IoSlice<'_>]) {
         };
         part.copy_from_slice(buffer);
     }
+}
+
+/// Reads the blocks around the wanted bytes. Returns fewer bytes than wanted only at the end of the file.
+pub(super) fn read(direct: &File, wanted: &mut [u8], position: u64) -> io::Result<usize> {
+    BUFFER.with_borrow_mut(|buffer| {
+        let mut filled = 0;
+        while filled < wanted.len() {
+            let at = position + filled as u64;
+            let skipped = (at % BLOCK as u64) as usize;
+            let size = (skipped + wanted.len() - filled).next_multiple_of(BLOCK);
+            let blocks = buffer.take(size.min(HUGE_PAGE_BYTES));
+            let read = direct.read_at(blocks, at - skipped as u64)?;
+            let count = read.saturating_sub(skipped).min(wanted.len() - filled);
+            if count == 0 {
+                break;
+            }
+            wanted[filled..][..count].copy_from_slice(&blocks[skipped..][..count]);
+            filled += count;
+        }
+        Ok(filled)
+    })
 }
 
 #[cfg(test)]

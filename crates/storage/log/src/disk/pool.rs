@@ -368,6 +368,10 @@ impl DiskFile for PooledFile {
         self.get()?.read_at(buffer, position)
     }
 
+    fn read_uncached(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.get()?.read_uncached(buffer, position)
+    }
+
     /// Reopening a file may wait for the disk.
     fn read_at_nowait(&self, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>> {
         self.was_used.store(true, Ordering::Relaxed);

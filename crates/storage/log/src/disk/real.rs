@@ -257,6 +257,17 @@ impl DiskFile for RealFile {
         Ok(filled)
     }
 
+    fn read_uncached(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        match os::reopen_direct(&self.file).map(|file| direct::read(&file, buffer, position)) {
+            Ok(Ok(count)) => return Ok(count),
+            // `InvalidInput` means that the device needs a larger alignment.
+            Ok(Err(error)) if error.kind() != io::ErrorKind::InvalidInput => return Err(error),
+            _ => {}
+        }
+        self.drop_cached(position..position + buffer.len() as u64);
+        self.read_at(buffer, position)
+    }
+
     fn read_at_nowait(&self, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>> {
         os::read_cached(&self.file, buffer, position)
     }

@@ -40,6 +40,7 @@ fn open(disk: &SimDisk, number: usize, point: Offset) -> Log {
     let hint = RecoveryHint {
         recovery_point: Some(point),
         clean_stop: false,
+        ..RecoveryHint::default()
     };
     let dir = format!("/topic-{number}");
     let (log, recovery) = Log::open(Arc::new(disk.clone()), Path::new(&dir), config, hint).unwrap();

@@ -1,14 +1,17 @@
 //! Lists the files of a log's directory before recovery reads them.
 
+use std::sync::Arc;
+
 use klamm_types::Offset;
 
 use super::Opening;
 use crate::compaction::recopy::{self, RecopyOffset};
-use crate::compaction::{finish_joining, progress};
+use crate::compaction::{join, progress};
 use crate::disk::EntryKind;
 use crate::error::DiskError;
 use crate::names::{self, FileKind};
 use crate::resume::{self, ByKind, Newest, ResumeKind};
+use crate::segment_list::{self, SegmentList};
 use crate::snapshots::adopt_staged;
 use crate::tiered::{self, TieredEpochs};
 
@@ -20,14 +23,14 @@ pub(super) struct Inventory {
     pub snapshots: Vec<Offset>,
     has_compacted_offset: bool,
     has_recopy_offset: bool,
-    has_tiered_epochs: bool,
+    pub tiered_epochs: Option<TieredEpochs>,
     has_resume_point: ByKind<bool>,
 }
 
 impl Opening {
     /// Lists the directory and removes files that are no longer needed.
-    pub(super) fn inventory(&self) -> Result<Inventory, DiskError> {
-        let dir = &*self.dir;
+    pub(super) fn inventory(&mut self, log_start: Offset) -> Result<Inventory, DiskError> {
+        let dir = &*Arc::clone(&self.dir);
         match self.disk.create_dir(dir) {
             Ok(()) => {
                 let parent = dir.parent().unwrap_or(dir);
@@ -38,24 +41,30 @@ impl Opening {
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
             Err(error) => return Err(DiskError::at("creating the directory", dir)(error)),
         }
-        finish_joining(&*self.disk, dir)?;
+        join::finish(&*self.disk, dir)?;
         let entries = self.disk.list(dir).map_err(DiskError::at("listing", dir))?;
-        let has_compacted_offset = entries.iter().any(|entry| entry.name == progress::FILE);
-        let has_recopy_offset = entries.iter().any(|entry| entry.name == recopy::FILE);
-        let has_tiered_epochs = entries.iter().any(|entry| entry.name == tiered::FILE);
-        let has_resume_point = ResumeKind::ALL.map(|kind| entries.iter().any(|entry| entry.name == kind.file()));
+        let has = |name: &str| entries.iter().any(|entry| entry.name == name);
+        if has(segment_list::FILE) {
+            self.list = SegmentList::load(&*self.disk, dir)?;
+        }
+        let tiered_epochs = has(tiered::FILE)
+            .then(|| TieredEpochs::load(&*self.disk, dir))
+            .transpose()?;
         let (mut bases, mut snapshots, mut indexes) = (Vec::new(), Vec::new(), Vec::new());
         let mut staged = Vec::new();
-        for entry in entries.into_iter().filter(|entry| entry.kind == EntryKind::File) {
+        for entry in entries.iter().filter(|entry| entry.kind == EntryKind::File) {
             match names::kind(&entry.name) {
                 FileKind::Log(base) => bases.push(base),
                 FileKind::Snapshot(offset) => snapshots.push(offset),
                 FileKind::StagedSnapshot(offset) => staged.push(offset),
-                FileKind::Index(base) => indexes.push((base, entry.name)),
-                FileKind::Leftover => self.remove(dir.join(entry.name))?,
+                FileKind::Index(base) => indexes.push((base, &entry.name)),
+                FileKind::Leftover => self.remove(dir.join(&entry.name))?,
                 FileKind::Foreign => {}
             }
         }
+        // These two offsets also record deletions, in case the list is an older version.
+        let uploaded_to = tiered_epochs.as_ref().map_or(Offset(0), |epochs| epochs.end);
+        self.reconcile(&mut bases, log_start.max(uploaded_to))?;
         for offset in staged {
             if bases.first() == Some(&offset) {
                 self.shared.directory_changed();
@@ -76,10 +85,10 @@ impl Opening {
             bases,
             aborted,
             snapshots,
-            has_compacted_offset,
-            has_recopy_offset,
-            has_tiered_epochs,
-            has_resume_point,
+            has_compacted_offset: has(progress::FILE),
+            has_recopy_offset: has(recopy::FILE),
+            tiered_epochs,
+            has_resume_point: ResumeKind::ALL.map(|kind| has(kind.file())),
         })
     }
 
@@ -109,19 +118,12 @@ impl Opening {
     }
 
     pub(super) fn recopy_offset(&self, found: &Inventory, compacted_to: Offset) -> Result<RecopyOffset, DiskError> {
-        if found.has_recopy_offset {
-            RecopyOffset::load(&*self.disk, &self.dir, compacted_to)
+        let stored = if found.has_recopy_offset {
+            RecopyOffset::load(&*self.disk, &self.dir, compacted_to)?
         } else {
-            Ok(RecopyOffset::without_file(compacted_to))
-        }
-    }
-
-    pub(super) fn tiered_epochs(&self, found: &Inventory) -> Result<Option<TieredEpochs>, DiskError> {
-        if found.has_tiered_epochs {
-            TieredEpochs::load(&*self.disk, &self.dir).map(Some)
-        } else {
-            Ok(None)
-        }
+            RecopyOffset::without_file(compacted_to)
+        };
+        Ok(stored.at_least(self.list.as_ref().map_or(Offset(0), |list| list.recopy_offset)))
     }
 
     pub(super) fn compacted_offset(&self, found: &Inventory) -> Result<Offset, DiskError> {

@@ -9,6 +9,8 @@ use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 use crate::config::LogConfig;
+use crate::damage::Severity;
+use crate::disk::is_unreadable;
 use crate::epochs::EpochCache;
 use crate::error::{DamageKind, DiskError};
 use crate::files::{Part, SegmentFiles, disk_error};
@@ -51,7 +53,9 @@ pub(super) fn load(files: &Arc<SegmentFiles>, config: &LogConfig) -> Result<Opti
             has_markers: false,
         })),
         Err(ReadFault::Disk(error)) => Err(error),
-        Err(ReadFault::Scan(ScanError::Io(source))) => Err(disk_error("reading", files, Part::Log)(source)),
+        Err(ReadFault::Scan(ScanError::Io(source))) if !is_unreadable(&source) => {
+            Err(disk_error("reading", files, Part::Log)(source))
+        }
         Err(ReadFault::Scan(_)) => Ok(None),
     }
 }
@@ -148,7 +152,7 @@ pub(super) fn scan(
             ));
         }
     };
-    let mut batches = BatchScan::new(extent, Some(segment.end));
+    let mut batches = BatchScan::new(extent, Some(segment.end)).up_to_bad_sectors();
     let (mut last_epoch, mut has_markers) = (None, false);
     let (position, kind) = loop {
         match batches.next() {
@@ -162,9 +166,12 @@ pub(super) fn scan(
                 return Ok((loaded, None));
             }
             Ok(Some((position, batch))) => {
-                let (found, last) = (batch.leader_epoch(), epochs.last_epoch().or(last_epoch));
-                if let Some(kind) = falling_epoch(last, &batch, &batches, flushed) {
-                    break (position, kind);
+                let found = match checked_epoch(epochs.last_epoch().or(last_epoch), &batch, &batches, flushed) {
+                    Ok(epoch) => epoch,
+                    Err(kind) => break (position, kind),
+                };
+                if found != batch.leader_epoch() {
+                    files.raise(Severity::Damaged);
                 }
                 segment.note(batch.header(), config.index_interval_bytes);
                 segment.spill()?;
@@ -174,6 +181,9 @@ pub(super) fn scan(
                 rewrite.add(position, batch)?;
             }
             Err(ScanError::Io(source)) => return Err(disk_error("reading", files, Part::Log)(source)),
+            Err(ScanError::Invalid { position, .. }) if batches.has_bad_sector_after(position) => {
+                break (position, DamageKind::Unreadable);
+            }
             Err(ScanError::Invalid { position, kind, .. }) => break (position, kind),
             Err(ScanError::WouldBlock) => {
                 return Err(disk_error("reading", files, Part::Log)(
@@ -197,15 +207,31 @@ pub(super) fn scan(
     Ok((loaded, Some(stop)))
 }
 
-/// Checks a batch's leader epoch, which its checksum does not cover. If the epoch rises for only one flushed batch, the
-/// damage may be in that batch, and keeping it would give the log an epoch that no leader had.
-fn falling_epoch(last: Option<LeaderEpoch>, batch: &Batch, rest: &BatchScan, flushed: Offset) -> Option<DamageKind> {
-    let (last, found) = match last {
-        Some(last) if batch.leader_epoch() <= last => (last, batch.leader_epoch()),
-        _ if batch.base_offset() < flushed => (batch.leader_epoch(), rest.clone().next().ok()??.1.leader_epoch()),
-        _ => return None,
-    };
-    (found < last).then_some(DamageKind::FallingEpoch { last, found })
+/// Checks a batch's leader epoch, which its checksum does not cover. A flushed batch has the epoch on which both its
+/// neighbours agree. Otherwise it is refused even if only the next epoch falls, because it may have an epoch that no
+/// leader had.
+fn checked_epoch(
+    last: Option<LeaderEpoch>,
+    batch: &Batch,
+    rest: &BatchScan,
+    flushed: Offset,
+) -> Result<LeaderEpoch, DamageKind> {
+    let own = batch.leader_epoch();
+    let is_doubtful = last != Some(own) && batch.base_offset() < flushed;
+    let next = is_doubtful.then(|| rest.clone().next().ok().flatten()).flatten();
+    match (last, next.map(|(_, next)| next.leader_epoch())) {
+        (Some(last), Some(next)) if last == next && own < last => Ok(last),
+        (Some(last), Some(next)) if last == next && continues(rest, next) => Ok(last),
+        (Some(last), _) if own < last => Err(DamageKind::FallingEpoch { last, found: own }),
+        (_, Some(found)) if found < own => Err(DamageKind::FallingEpoch { last: own, found }),
+        _ => Ok(own),
+    }
+}
+
+/// Whether the batch after the next one has this epoch too, so that the next one is not the damaged batch.
+fn continues(rest: &BatchScan, epoch: LeaderEpoch) -> bool {
+    let mut rest = rest.clone();
+    matches!(rest.next().and_then(|_| rest.next()), Ok(Some((_, batch))) if batch.leader_epoch() == epoch)
 }
 
 /// Finds the largest timestamp again after a segment was truncated.

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use klamm_record::crc32c;
+use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 use super::Stored;
 use crate::aborted::Entries;
 use crate::config::LogConfig;
+use crate::disk::is_unreadable;
 use crate::epochs::EpochCache;
 use crate::error::DiskError;
 use crate::files::{Part, SegmentFiles, disk_error};
@@ -33,14 +35,17 @@ pub(crate) struct ResumePoint {
     max_timestamp_offset: Offset,
     pub index: Index<OffsetEntry>,
     pub times: Index<TimeEntry>,
-    pub aborted: Option<Entries>,
+    /// The number of aborted transactions, and the offset of their last marker.
+    aborted: (u64, Offset),
     /// The epochs of this segment's batches.
     pub epochs: EpochCache,
     pub producers: Bytes,
+    /// Older versions neither write nor read this field.
+    aborted_checksum: Option<u32>,
 }
 
 impl ResumePoint {
-    pub fn new(segment: &Segment, epochs: &EpochCache, aborted: Option<Entries>, producers: Bytes) -> ResumePoint {
+    pub fn new(segment: &Segment, epochs: &EpochCache, aborted: Option<&Entries>, producers: Bytes) -> ResumePoint {
         let mut epochs = epochs.clone();
         epochs.forget_below(segment.base);
         ResumePoint {
@@ -53,7 +58,8 @@ impl ResumePoint {
             max_timestamp_offset: segment.max_timestamp_offset,
             index: segment.index.clone(),
             times: segment.times.clone(),
-            aborted,
+            aborted: aborted.map_or((0, Offset(0)), |entries| (entries.count, entries.last_marker())),
+            aborted_checksum: aborted.map(|entries| entries.digest().checksum),
             epochs,
             producers,
         }
@@ -87,7 +93,7 @@ impl ResumePoint {
             entries: [
                 (Part::Index, self.index.written()),
                 (Part::TimeIndex, self.times.written()),
-                (Part::TxnIndex, self.aborted.map_or(0, |entries| entries.count)),
+                (Part::TxnIndex, self.aborted.0),
             ],
         }
     }
@@ -99,7 +105,7 @@ impl ResumePoint {
         let are_files_whole = size.map_err(disk_error("measuring", files, Part::Log))? >= self.size
             && is_in_file(&self.index, files, Part::Index)?
             && is_in_file(&self.times, files, Part::TimeIndex)?
-            && self.aborted.map_or(Ok(true), |entries| entries.are_in_file(files))?;
+            && (self.aborted.0 == 0 || self.load_aborted(files)?.is_some());
         if !are_files_whole {
             return Ok(false);
         }
@@ -109,9 +115,21 @@ impl ResumePoint {
                 && found.header.next_offset() == self.end
                 && found.header.partition_leader_epoch == self.epochs.last_epoch().unwrap_or(LeaderEpoch::NONE)),
             Err(ReadFault::Disk(error)) => Err(error),
-            Err(ReadFault::Scan(ScanError::Io(source))) => Err(disk_error("reading", files, Part::Log)(source)),
+            Err(ReadFault::Scan(ScanError::Io(source))) if !is_unreadable(&source) => {
+                Err(disk_error("reading", files, Part::Log)(source))
+            }
             Err(ReadFault::Scan(_)) => Ok(false),
         }
+    }
+
+    /// The entries of the transaction index below this point; `None` if there are none, or they are damaged.
+    pub fn load_aborted(&self, files: &SegmentFiles) -> Result<Option<Entries>, DiskError> {
+        let (count, last_marker) = self.aborted;
+        let expected = self.aborted_checksum.filter(|_| !is_planted(Bug::TrustAbortIndex));
+        Ok(Entries::load(files, count)?.filter(|entries| {
+            entries.last_marker() == last_marker
+                && expected.is_none_or(|checksum| checksum == entries.digest().checksum)
+        }))
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -125,10 +143,11 @@ impl ResumePoint {
         out.put_i64(self.max_timestamp_offset.0);
         put_sized(&mut out, &self.index.encode());
         put_sized(&mut out, &self.times.encode());
-        out.put_u64(self.aborted.map_or(0, |entries| entries.count));
-        out.put_i64(self.aborted.map_or(0, |entries| entries.last.0));
+        out.put_u64(self.aborted.0);
+        out.put_i64(self.aborted.1.0);
         put_sized(&mut out, &self.epochs.encode());
         put_sized(&mut out, &self.producers);
+        out.extend(self.aborted_checksum.iter().flat_map(|checksum| checksum.to_be_bytes()));
         out.put_u32(crc32c(&out));
         out
     }
@@ -147,13 +166,10 @@ impl ResumePoint {
             max_timestamp_offset: Offset(rest.try_get_i64().ok()?),
             index: Index::decode(take_sized(&mut rest)?)?,
             times: Index::decode(take_sized(&mut rest)?)?,
-            aborted: Some(Entries {
-                count: rest.try_get_u64().ok()?,
-                last: Offset(rest.try_get_i64().ok()?),
-            })
-            .filter(|entries| entries.count > 0),
+            aborted: (rest.try_get_u64().ok()?, Offset(rest.try_get_i64().ok()?)),
             epochs: EpochCache::decode(take_sized(&mut rest)?)?,
             producers: bytes.slice_ref(take_sized(&mut rest)?),
+            aborted_checksum: rest.try_get_u32().ok(),
         };
         (point.base < point.end).then_some(point)
     }
@@ -164,7 +180,10 @@ fn is_in_file<E: Entry>(index: &Index<E>, files: &SegmentFiles, part: Part) -> R
         return Ok(true);
     }
     match files.open_if_present(part)? {
-        Some(file) => index.continues(&*file).map_err(disk_error("reading", files, part)),
+        Some(file) => match index.continues(&*file) {
+            Err(error) if is_unreadable(&error) => Ok(false),
+            read => read.map_err(disk_error("reading", files, part)),
+        },
         None => Ok(false),
     }
 }

@@ -46,6 +46,7 @@ impl Machine {
         let hint = RecoveryHint {
             recovery_point: Some(Offset(self.recovery_point)),
             clean_stop: self.clean_stop,
+            ..RecoveryHint::default()
         };
         // The mark of a clean stop is removed before anything is written.
         self.clean_stop = false;

@@ -32,11 +32,12 @@ impl ReadFailure {
         }
     }
 
-    /// If a client's read has found damage or a failed disk, logs the cause and returns the event for the replica.
+    /// If a client's read has found damage or a failed disk, returns the event for the replica. Logs disk
+    /// failures; the repair logs damage, once.
     #[must_use]
     pub fn report(&self, partition: &str) -> Option<Event> {
         let event = match self {
-            Self::Log(ReadError::Corrupt(damage)) => Event::DamageFound { from: damage.offset },
+            Self::Log(ReadError::Corrupt(damage)) => return Some(Event::ReadDamaged { from: damage.offset }),
             Self::Log(ReadError::Disk(error)) if error.is_shortage() => return None,
             Self::Log(ReadError::Disk(error)) => Event::DiskFailed(fault_of(error)),
             Self::Refused(_) | Self::Tier(_) | Self::Log(ReadError::OutOfRange { .. } | ReadError::Changed) => {
@@ -47,10 +48,10 @@ impl ReadFailure {
         Some(event)
     }
 
-    /// The failure of a push, as the core needs it. Logs damage and disk failures.
+    /// The failure of a push, as the core needs it. Logs disk failures.
     pub fn for_push(&self, partition: &str) -> PushFailure {
         let failure = match self {
-            Self::Log(ReadError::Corrupt(damage)) => PushFailure::Damaged { from: damage.offset },
+            Self::Log(ReadError::Corrupt(damage)) => return PushFailure::Damaged { from: damage.offset },
             Self::Log(ReadError::Disk(error)) if error.is_shortage() => return PushFailure::Disk(IoFault::Shortage),
             Self::Log(ReadError::Disk(error)) => PushFailure::Disk(fault_of(error)),
             // The leader tells the follower to subscribe again, and then compares the logs.

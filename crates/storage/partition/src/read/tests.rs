@@ -302,7 +302,7 @@ fn damage_is_reported_to_the_replica() {
         assert_eq!(failure.code(), ErrorCode::KafkaStorageError);
         assert!(matches!(
             failure.report(NAME),
-            Some(Event::DamageFound { from: Offset(0) })
+            Some(Event::ReadDamaged { from: Offset(0) })
         ));
         let failure = leader.push(0).unwrap_err().for_push(NAME);
         assert_eq!(failure, PushFailure::Damaged { from: Offset(0) });

@@ -1,11 +1,14 @@
 //! Reads the records below the local start. They come from the broker's cache of the bucket, and never touch the log.
 
+use std::ops::Range;
+
 use klamm_log::BatchBytes;
 use klamm_replication::Isolation;
 use klamm_tiering::read::{Blocks, Cache, Query, Receipt, Source};
 use klamm_types::{ErrorCode, Moment, Offset, TopicPartition};
 
 use super::{Aborted, ReadFailure, Reader, Records};
+use crate::repair::COPY_BYTES;
 
 /// A read from the bucket. A reader that has to wait drops this value, and later begins the read again.
 #[derive(Debug)]
@@ -56,6 +59,21 @@ impl Reader<'_> {
             bound: self.replica.fetch_bound(isolation),
             isolation,
         }))
+    }
+
+    /// Reads the tier's copy of local batches, for their repair. `None` if the tier lacks the first offset.
+    pub fn tiered_copy(self, partition: TopicPartition, offsets: Range<Offset>) -> Option<TieredRead> {
+        let source = self.source(partition, offsets.start).ok()?;
+        let bound = source.offsets.end;
+        Some(TieredRead {
+            source,
+            query: Query {
+                offsets: offsets.start..offsets.end.min(bound),
+                bytes_max: COPY_BYTES,
+            },
+            bound,
+            isolation: Isolation::ReadUncommitted,
+        })
     }
 
     /// The tier, if its pointer includes `offset`. A pointer that lags must not make the offset look out of range.

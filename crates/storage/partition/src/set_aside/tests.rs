@@ -31,6 +31,7 @@ impl Stage {
         let hint = RecoveryHint {
             recovery_point,
             clean_stop: false,
+            ..RecoveryHint::default()
         };
         let (log, _) = Log::open(Arc::clone(&disk), &path.join("a.b-0"), config, hint).unwrap();
         Stage {

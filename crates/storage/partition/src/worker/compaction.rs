@@ -16,6 +16,8 @@ use crate::fault_of;
 
 /// The wait after a run that had too little disk space, unless more space becomes free.
 const OUT_OF_SPACE_WAIT: Duration = Duration::from_secs(600);
+/// Shorter than the pause after a repair that keeps failing, which must not prevent compaction.
+const REPAIR_WAIT: Duration = Duration::from_secs(2);
 
 /// Whether a log is being compacted. There is at most one run at a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,6 +25,10 @@ pub enum Compaction {
     #[default]
     Resting,
     UnderWay,
+    /// Another replica's repair is copying the log.
+    Postponed {
+        until: Moment,
+    },
     /// The last run could not finish one segment with this much disk space.
     OutOfSpace {
         space_bytes: u64,
@@ -42,6 +48,15 @@ pub enum CompactionStep {
 }
 
 impl Compaction {
+    /// Begins no run until a repair has had the time to ask for its next batches.
+    pub fn postpone(&mut self, now: Moment) {
+        if matches!(self, Compaction::Resting | Compaction::Postponed { .. }) {
+            *self = Compaction::Postponed {
+                until: now + REPAIR_WAIT,
+            };
+        }
+    }
+
     /// Begins a run if one is allowed and worthwhile. `usable_space` measures the disk space that a run may use.
     pub fn start(
         &mut self,
@@ -54,6 +69,7 @@ impl Compaction {
         let may_start = match *self {
             Compaction::Resting => true,
             Compaction::UnderWay => false,
+            Compaction::Postponed { until } => now.moment >= until,
             Compaction::OutOfSpace { space_bytes, retry_at } => {
                 now.moment >= retry_at || usable_space() > space_bytes.saturating_add(space_bytes / 8)
             }
@@ -114,8 +130,8 @@ fn failed(name: &str, error: &ReadError) -> (CompactionStep, Option<Event>) {
     match error {
         ReadError::Changed => (CompactionStep::Cancelled, None),
         ReadError::Corrupt(damage) => {
-            tracing::error!(partition = name, %damage, "a batch read for compaction is damaged");
-            (CompactionStep::Failed, Some(Event::DamageFound { from: damage.offset }))
+            tracing::warn!(partition = name, %damage, "a batch read for compaction is damaged");
+            (CompactionStep::Failed, Some(Event::ReadDamaged { from: damage.offset }))
         }
         ReadError::Disk(_) | ReadError::OutOfRange { .. } => {
             tracing::warn!(partition = name, error = chain(error), "a log could not be compacted");

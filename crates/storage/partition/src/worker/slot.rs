@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use klamm_replication::Event;
+use klamm_replication::{Event, IoFault};
 use klamm_types::chain;
 
 use crate::{Truncation, TruncationError, fault_of};
@@ -66,6 +66,7 @@ impl Truncations {
         let events = match outcome {
             Ok(events) => events,
             Err(error) if error.is_postponed() => return Err(error),
+            Err(TruncationError::Blocked) => vec![Event::DiskFailed(IoFault::Damage)],
             Err(error) => {
                 tracing::error!(partition = name, error = chain(&error), "truncating a log failed");
                 vec![Event::DiskFailed(fault_of(&error))]

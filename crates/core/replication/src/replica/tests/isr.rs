@@ -347,6 +347,7 @@ fn logs_are_compared_by_epochs() {
         unflushed_mark: false,
         recopy_offset: Offset(0),
         damaged_from: None,
+        awaits_repair: false,
     });
     stage.lead(9);
     let told = stage.replica.producers().below(Offset(5), 10);

@@ -50,6 +50,15 @@ pub(crate) fn applying_for_thread() -> (Applying, mpsc::Receiver<()>) {
 
 pub(crate) type Visitor = Box<dyn FnOnce(&klamm_replication::Replica, &Log) + Send>;
 
+/// What a scrub or a repair may use of a replica.
+pub(crate) struct Tending<'a> {
+    pub replica: &'a klamm_replication::Replica,
+    pub log: &'a mut Log,
+    pub compaction: &'a mut klamm_partition::worker::Compaction,
+}
+
+pub(crate) type Tender = Box<dyn FnOnce(Tending<'_>) -> Option<Event> + Send>;
+
 pub(crate) enum Command {
     /// Start hosting a partition. Its log is created in the background.
     Host(Box<Host>),
@@ -110,6 +119,8 @@ pub(crate) enum Command {
     },
     /// Shows a replica and its log to a function, or drops the function if the log is not open.
     Visit(TopicPartition, Visitor),
+    /// The same for a function that may change the log, and may return an event for the replica.
+    Tend(TopicPartition, Tender),
     /// Advance recovery points, and hand the offsets to the checkpoint files.
     Checkpoint {
         applying: Applying,

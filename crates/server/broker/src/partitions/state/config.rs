@@ -42,6 +42,14 @@ pub struct Capacity {
     pub compaction_threads: usize,
 }
 
+/// The background scrub of each data directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ScrubConfig {
+    /// 0: off.
+    pub bytes_per_second: u64,
+    pub interval: Duration,
+}
+
 /// The configuration of one broker's data path.
 #[derive(Clone, Debug)]
 pub struct PartitionsConfig {
@@ -73,6 +81,7 @@ pub struct PartitionsConfig {
     pub slow_request: Duration,
     pub checkpoint_interval: Duration,
     pub retention_interval: Duration,
+    pub scrub: ScrubConfig,
     pub space: SpaceConfig,
     pub capacity: Capacity,
     pub limits: Limits,

@@ -18,6 +18,7 @@ use crate::partitions::state::command::Release;
 use crate::partitions::state::health::Health;
 use crate::partitions::state::hosted::MarkGate;
 use crate::partitions::state::log_starts::LogStarts;
+use crate::partitions::state::scrubbing::Scrubbing;
 use crate::partitions::state::threads::Threads;
 use crate::partitions::state::workers::BusyTimer;
 use crate::space::{Level, Room, Space};
@@ -75,6 +76,7 @@ pub(crate) struct Directory {
     pub space: Space,
     pub threads: Threads,
     pub health: Arc<Health>,
+    pub scrubbing: Scrubbing,
     pub probe: BusyTimer,
     pub log_starts: LogStarts,
     /// The queue of the job that renames and retires folders; `None` while no such job runs.

@@ -12,6 +12,7 @@ pub(crate) mod mailbox;
 pub(crate) mod produce_trace;
 pub(crate) mod replies;
 pub(crate) mod roles;
+pub(crate) mod scrubbing;
 pub(crate) mod share_call;
 pub(crate) mod shares;
 pub(crate) mod slow_log;

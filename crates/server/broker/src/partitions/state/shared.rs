@@ -1,8 +1,8 @@
 //! State shared by the workers, streams and callers of one broker's data path. Each part belongs to one subject.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use klamm_hosting::Throttles;
@@ -12,6 +12,7 @@ use klamm_types::{BrokerEpoch, DirectoryId, Moment, NodeId, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::backend::Backups;
 use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::pace::turns::Turns;
@@ -76,6 +77,8 @@ pub struct Shared {
     pub(crate) unverified: Mailbox<Unverified>,
     pub(crate) sharing: Sharing,
     pub(crate) compaction_holds: CompactionHolds,
+    /// Set when the backup tasks start.
+    pub(crate) backups: OnceLock<Weak<dyn Backups>>,
     pub(crate) tier: Option<Tier>,
 }
 

@@ -197,6 +197,7 @@ impl Node {
             catch_up_disk_percent: 50,
             redirects_consumers: false,
             catch_up_bytes_per_second: 100 << 20,
+            scrub: Default::default(),
             compaction_bytes_per_second: 100 << 20,
             background_threads: 2,
             inbox_bytes_max: 16 << 20,
@@ -233,9 +234,7 @@ impl Node {
             pending_connections_max: 256,
             open: Routes::default(),
             control: Routes::default(),
-            data: Some(
-                Routes::new(partitions.replica_service()).add_service(PeerService::server(coordinators.clone())),
-            ),
+            data: Some(crate::services::data_routes(&partitions, coordinators.clone())),
             kafka: FrontEnd::default(),
             data_threads: DataThreads::current(),
             tls: NodeTls::default(),

@@ -7,6 +7,7 @@ use klamm_metadata::config::BrokerOverrides;
 
 use super::set_aside;
 use crate::partitions::replicate::throttle;
+use crate::partitions::scrub;
 use crate::partitions::state::command::{Command, applying_for_thread};
 use crate::partitions::state::directory::Directory;
 use crate::partitions::state::shared::Shared;
@@ -46,6 +47,7 @@ pub(crate) fn keep_house(shared: &Arc<Shared>, directory: &Directory, stopped: &
         }
         look_at_the_room(shared, directory, &mut watch, &mut due);
         throttle::space_measured(shared, directory);
+        scrub::measure(shared);
         if is_due(&mut due.checkpoint, shared.config.checkpoint_interval) {
             gather_checkpoints(shared, directory);
             deletions::write(shared, directory);

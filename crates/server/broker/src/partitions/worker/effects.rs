@@ -152,6 +152,7 @@ fn perform(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, effect: Effect
             .requests
             .damage(hosted.id, Damage::Stopped(fault)),
         Effect::ReportLog(report) => ctx.shared.to_controller.requests.log(hosted.id, report),
+        Effect::Repair => ctx.directory.scrubbing.repair(hosted.id),
         Effect::Reopen => hosted.truncations.ask(LogJob::Reopen),
 
         Effect::RoleChanged { role } => role_changed(ctx, hosted, role),

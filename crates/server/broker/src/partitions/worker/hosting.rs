@@ -70,6 +70,10 @@ impl Worker {
         let config = &ctx.shared.config;
         let replica = Replica::open(config.node, ctx.broker_epoch, config.limits, state).with_ids_from(ctx.now.moment);
         let mut hosted = Box::new(Hosted::new(named, replica, log.config().clone()));
+        if log.needs_repair() {
+            ctx.shared.hosting.roles.set(partition, hosted.replica.role());
+            ctx.directory.scrubbing.repair(partition);
+        }
         hosted.touched = false;
         ctx.touch(&mut hosted);
         let slot = Slot::Ready(hosted, Box::new(log));
@@ -134,6 +138,9 @@ impl Worker {
         let Some(Slot::Truncating(mut hosted, mut waiting)) = self.slots.remove(&partition) else {
             return;
         };
+        if log.needs_repair() {
+            self.ctx.directory.scrubbing.repair(partition);
+        }
         let command = |event| Command::event(partition, event);
         if let Err(error) = hosted.truncations.finish(&hosted.name, outcome, &mut waiting, command) {
             self.postpone_truncation(&hosted, &error);

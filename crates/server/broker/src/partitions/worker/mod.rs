@@ -237,6 +237,7 @@ impl Worker {
                     visit(&hosted.replica, log);
                 }
             }
+            Command::Tend(partition, tender) => self.tend(partition, tender),
             Command::Checkpoint { applying } => self.checkpoint(applying),
             Command::RetainAll => self.chores.add(self.slots.keys().copied().map(Chore::Retain)),
             Command::HostAgain(partition) => self.host_again(partition),

@@ -1,4 +1,4 @@
-//! The way back for replicas whose logs have failed, or could not be opened.
+//! The way back for replicas whose logs have failed, are damaged, or could not be opened.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use klamm_types::{TopicPartition, chain};
 
 use super::Worker;
 use crate::partitions::metadata;
-use crate::partitions::state::command::{Command, LogReturned};
+use crate::partitions::state::command::{Command, LogReturned, Tender, Tending};
 use crate::partitions::state::hosted::{Slot, Waiting};
 use crate::partitions::to_controller::requests::Damage;
 
@@ -45,6 +45,20 @@ impl Worker {
                 outcome,
             })));
         });
+    }
+
+    /// Lends a log to the scrub or to a repair.
+    pub(super) fn tend(&mut self, partition: TopicPartition, tender: Tender) {
+        if let Some(Slot::Ready(hosted, log)) = self.slots.get_mut(&partition) {
+            let event = tender(Tending {
+                replica: &hosted.replica,
+                log,
+                compaction: &mut hosted.compaction,
+            });
+            // The files that were opened meanwhile are closed like those of any idle log.
+            self.ctx.touch(hosted);
+            self.feed_all(event.map(|event| (partition, event)));
+        }
     }
 
     pub(super) fn not_opened(&mut self, partition: &NamedPartition, error: &HostError) {

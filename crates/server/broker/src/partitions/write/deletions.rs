@@ -42,10 +42,14 @@ pub(crate) fn store(ctx: &Context, hosted: &Hosted, log: &Log, log_start: LogSta
     ctx.directory.data.checkpoints.update(hosted.id, checkpoint);
     ctx.directory.log_starts.0.lock().push((hosted.id, log_start));
     let (shared, directory) = (Arc::clone(&ctx.shared), Arc::clone(&ctx.directory));
+    let second_copy = log.log_start_job();
     ctx.directory.threads.background.submit_required(move || {
         // An earlier job, or the housekeeper, may have taken this log start along.
         if !directory.log_starts.0.lock().is_empty() {
             write(&shared, &directory);
+        }
+        if let Some(job) = second_copy {
+            job.run();
         }
     });
 }

@@ -12,9 +12,11 @@ import { showTime, tell } from "../state";
 import { duration } from "../time";
 import type { Broker } from "../types";
 import { Disk } from "./broker";
+import { Scrub } from "./scrub";
 
 const TABS = [
   ["disks", "Disks"],
+  ["scrub", "Scrub"],
   ["backups", "Backups"],
 ] as const;
 const REFRESH_MS = 5000;
@@ -27,6 +29,7 @@ export function Storage({ tab }: { tab: string }): JSX.Element {
       <Heading title="Storage" />
       <Tabs label="About storage" of={TABS} address="#/storage" open={tab} />
       {tab === "disks" && <Disks />}
+      {tab === "scrub" && <Scrub />}
       {tab === "backups" && <Backups />}
     </>
   );
