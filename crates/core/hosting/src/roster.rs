@@ -188,7 +188,7 @@ impl Roster {
             others.extend(&self.moving);
         }
         self.compare_each(&mut pass, others);
-        let is_upgraded = image.has_log_reports() && !before.has_log_reports() && !is_first;
+        let is_upgraded = image.metadata_level() > before.metadata_level() && !is_first;
         if changes_views_of_brokers(&delta)
             || is_upgraded
             || (rates.leader, rates.follower) != (old_rates.leader, old_rates.follower)

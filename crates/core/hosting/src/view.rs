@@ -9,7 +9,7 @@ use klamm_metadata::config::TopicConfig;
 use klamm_metadata::image::{LogRequest, PartitionState};
 use klamm_metadata::mirror::Phase;
 use klamm_replication::{Access, BrokerState, BrokerView, FlushLimits, LogDemand, PartitionView, Settings, Tier};
-use klamm_types::TopicPartition;
+use klamm_types::{LeaderEpoch, Offset, TopicPartition};
 
 /// Covers the orders in which a few brokers can hold a partition's replicas.
 const RECENT_VIEWS_MAX: usize = 16;
@@ -95,6 +95,10 @@ pub(crate) fn demand_for(request: LogRequest) -> LogDemand {
     match request {
         LogRequest::Recovery | LogRequest::Election => LogDemand::Now,
         LogRequest::Takeover => LogDemand::IfCutOff,
+        LogRequest::Confirmation(end) => LogDemand::IfContains {
+            last_epoch: end.last_epoch,
+            end: Offset(end.end_offset.0),
+        },
     }
 }
 
@@ -116,6 +120,8 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
     let cut_off = reporters.filter(|&node| {
         state.elr.contains(&node) && image.may_replica_lead(state, node) && !image.is_replica_full(state, node)
     });
+    let have_restarted = cut_off.clone().all(|node| state.contenders.contains(&node));
+    let ends = cut_off.clone().filter_map(|node| state.reported_end(node));
     let min_insync_replicas = state.min_isr(i32::try_from(settings.min_insync_replicas).unwrap_or(i32::MAX));
     PartitionView {
         replicas: state.replicas.clone(),
@@ -134,6 +140,13 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
         tier: None,
         log_demand: None,
         cut_off: cut_off.collect(),
+        cut_off_end: ends
+            .map(|end| Offset(end.end_offset.0))
+            .max()
+            .filter(|_| have_restarted),
+        objects_from: image
+            .has_objections()
+            .then(|| state.loss_epoch.unwrap_or(LeaderEpoch::NONE)),
         settings: Settings {
             min_insync_replicas,
             ..settings

@@ -22,7 +22,7 @@ mod transactions;
 pub use groups::{CommittedOffsetsKept, Committer, GroupOwnership, OffsetsNeverSkipped};
 pub use logs::{
     FrontKept, Held, HighWatermarkMonotonic, LeaderCompleteness, LogMatching, OneBatchPerPlace, Seen,
-    SingleLeaderPerEpoch, copies_kept, isr_superset,
+    SingleLeaderPerEpoch, copies_kept, intact_copy_wins, isr_superset,
 };
 pub use mirrors::{Author, SameOffsets, SealSeparates};
 pub use queues::{BackoffKept, KeyOrder};
@@ -107,6 +107,7 @@ invariants! {
     35 TaskOwnership "task-ownership" "A task is active on at most one member of a streams group, and no process holds two copies of a task."
     36 ObjectsKept "objects-kept" "No cluster deletes an object that a live cluster or a kept restore point needs, unless that was forced or the dependence was reported."
     37 RestoreExact "restore-exact" "A restored or promoted topic has the records of the chosen or newest restore point, apart from reported losses."
+    38 IntactCopyWins "intact-copy-wins" "An old or missing copy never overrules a reachable replica that has the committed records."
 }
 
 impl fmt::Display for Invariant {

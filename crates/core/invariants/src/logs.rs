@@ -318,3 +318,19 @@ impl FrontKept {
         broken(Invariant::FrontKept, what)
     }
 }
+
+/// I38: an old or missing copy never overrules a reachable replica that has the committed records.
+///
+/// Checks a new leader whose files were rolled back. `copies` says how far each replica has the committed records.
+///
+/// # Errors
+/// Another replica has committed records beyond the leader's log end.
+pub fn intact_copy_wins(leader_end: Offset, copies: &[(NodeId, Offset)]) -> Result<(), Broken> {
+    match copies.iter().find(|(_, end)| *end > leader_end) {
+        Some((node, end)) => broken(
+            Invariant::IntactCopyWins,
+            format!("an old copy that ends at {leader_end} leads, but broker {node} has committed records up to {end}"),
+        ),
+        None => Ok(()),
+    }
+}

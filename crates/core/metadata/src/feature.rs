@@ -116,7 +116,7 @@ pub const LEVELS: &[Level] = &[
     },
     Level {
         number: INTEGRITY_LEVEL,
-        adds: "elections that compare logs after a total outage, and the detection of a bucket's second writer",
+        adds: "the replacement of leaders that lack committed records, and the detection of a bucket's second writer",
     },
 ];
 

@@ -83,6 +83,16 @@ pub struct LogReport {
     pub end: Offset,
     /// The replica has waited for twice `replica.lag.time.max.ms`.
     pub is_overdue: bool,
+    pub finding: Option<LogFinding>,
+}
+
+/// What a replica has learnt by comparing its log with another replica's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogFinding {
+    /// Answers [`crate::LogDemand::IfContains`].
+    ContainsEligibleLog,
+    /// Following the leader would truncate committed records.
+    LeaderLacksRecords,
 }
 
 /// A problem that an operator must investigate.
@@ -94,7 +104,8 @@ pub enum Alarm {
         next_offset: Offset,
         high_watermark: HighWatermark,
     },
-    /// This replica must truncate records that it knew to be committed. Only an unclean election explains this.
+    /// This replica must truncate records that it knew to be committed. An unclean election explains this, or a
+    /// leader that started from an old copy.
     TruncatedBelowHighWatermark { to: Offset, high_watermark: HighWatermark },
     /// The disk failed, the replica has stopped.
     DiskFailed,

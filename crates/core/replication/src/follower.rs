@@ -14,6 +14,7 @@
 //! The log is truncated where the leader epochs show that it diverges from the leader's log, never at the high
 //! watermark. The truncation is durable before anything is appended. Each `Follower` value lives for one leader epoch.
 
+mod objection;
 mod truncations;
 
 use klamm_record::Batch;

@@ -32,7 +32,9 @@ mod tier;
 mod transactions;
 mod view;
 
-pub use effect::{Alarm, AlterPartition, Effect, Lane, LogReport, ProduceError, Produced, ReplaceReason, Role};
+pub use effect::{
+    Alarm, AlterPartition, Effect, Lane, LogFinding, LogReport, ProduceError, Produced, ReplaceReason, Role,
+};
 pub use epochs::EpochEnd;
 pub use event::{
     Acknowledge, Acks, AlterAttempt, AlterOutcome, AppendId, Event, FlushId, Isolation, Now, Origin, Produce,

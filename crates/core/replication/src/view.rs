@@ -77,6 +77,11 @@ pub struct PartitionView {
     pub log_demand: Option<LogDemand>,
     /// The live ELR members that have reported that they get no records from the leader.
     pub cut_off: BTreeSet<NodeId>,
+    /// Where the longest log among them ends, if all of them have restarted and so may be old copies.
+    pub cut_off_end: Option<Offset>,
+    /// A follower whose log ends in this leader epoch or a later one objects to a truncation of committed records.
+    /// `None` if the controller would ignore the objection.
+    pub objects_from: Option<LeaderEpoch>,
 }
 
 /// When a replica reports its log end.
@@ -85,6 +90,11 @@ pub enum LogDemand {
     Now,
     /// Once the replica has waited in vain for records from the leader.
     IfCutOff,
+    /// If the replica has every committed record of the log that ends here.
+    IfContains {
+        last_epoch: LeaderEpoch,
+        end: Offset,
+    },
 }
 
 /// One broker's registration as the image shows it.

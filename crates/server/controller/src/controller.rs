@@ -106,6 +106,11 @@ impl Controller {
         membership.voter_ids().next().is_none() || membership.voter_ids().any(|id| id != running.raft_id && is_own(id))
     }
 
+    /// Whether this node has started with an old copy of its store. Waits for the first answer of another controller.
+    pub fn had_outdated_store(&self) -> impl Future<Output = bool> + Send + use<> {
+        first(self.node.was_outdated.subscribe())
+    }
+
     /// The state of plans and self-healing; `None` unless this node is the active controller.
     pub fn plan_gauges(&self) -> Option<klamm_planner::Gauges> {
         self.is_active().then(|| *self.node.plans.gauges.lock())
@@ -180,6 +185,7 @@ async fn shutdown(node: &Node) {
     if let Some(running) = &running
         && running.leadership().is_some()
     {
+        maintenance::snapshot_before_shutdown(running).await;
         hand_over(running).await;
     }
     node.stopping.send_replace(true);

@@ -16,6 +16,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use crate::config::ControllerConfig;
 use crate::peers::{Peers, Promises};
 use crate::plans::Plans;
+use crate::quorum::claim::Outdated;
 use crate::raft::{Feed, LeaderId, Member, Membership, Raft, RaftId, Types, Vote};
 use crate::remote::voter_list::{self, Addresses};
 use crate::shell::Input;
@@ -44,6 +45,8 @@ pub struct Node {
     pub leader_contact: watch::Sender<Option<Instant>>,
     /// Why the controller has failed.
     pub failure: watch::Sender<Option<String>>,
+    /// Whether the store was an old copy at the start; `None` until the first other controller has answered.
+    pub was_outdated: watch::Sender<Option<bool>>,
     /// The age at which this node last saw each other controller's store.
     pub ages: Arc<tokio::sync::Mutex<Ages>>,
     /// The votes and log positions that the other controllers' stores have acknowledged to this process.
@@ -104,6 +107,7 @@ impl Node {
             hints,
             leader_contact: watch::Sender::new(None),
             failure: watch::Sender::new(None),
+            was_outdated: watch::Sender::new(None),
             ages: Arc::new(tokio::sync::Mutex::new(ages)),
             promises: Promises::default(),
             starting: tokio::sync::Mutex::default(),
@@ -124,6 +128,12 @@ impl Node {
 
     pub fn node_id(&self) -> NodeId {
         self.config.identity.node_id()
+    }
+
+    /// One controller's word that the store is outdated outweighs all other answers.
+    pub fn note_standing(&self, standing: &Result<(), Outdated>) {
+        self.was_outdated
+            .send_modify(|known| *known = (*known).max(Some(standing.is_err())));
     }
 
     /// Returns a number that is unique within this process, for requests and sessions.

@@ -112,6 +112,11 @@ impl LocalNode for NodeBackend {
             .chain(self.config.listener_entries())
             .chain(self.kafka_aliases())
             .chain(crate::binary::entry())
+            .chain(crate::doubts::entries(
+                &self.published.image(),
+                self.identity.node_id(),
+                self.partitions.metrics(),
+            ))
             .chain(crate::set_aside::entries(self.partitions.metrics()))
             .collect()
     }

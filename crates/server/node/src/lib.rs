@@ -20,6 +20,7 @@ mod copy;
 mod described;
 mod directory_reports;
 mod disk_reports;
+mod doubts;
 mod group_lag;
 mod health;
 mod images;

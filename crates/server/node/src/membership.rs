@@ -17,7 +17,7 @@ use klamm_broker::api::{PartitionRole, PartitionStatus};
 use klamm_broker::controllers::Controllers;
 use klamm_broker::partitions::Partitions;
 use klamm_broker::published_image::PublishedImage;
-use klamm_controller::{ControllerClient, Session, SessionError};
+use klamm_controller::{Controller, ControllerClient, Session, SessionError};
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_metadata_records::requests::{RegisterBrokerRequest, ReplicaLog, SessionHeartbeat, SessionOpen};
@@ -30,6 +30,7 @@ use crate::lifecycle::directories::DataDirectories;
 use crate::recovered::{enter_directories, optional_id};
 
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
+const STORE_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 const REGISTER_PAUSE: Duration = Duration::from_millis(50);
 const SESSION_DEADLINE: Duration = Duration::from_secs(10);
 /// A tenth of the shortest sensible session timeout.
@@ -59,6 +60,8 @@ pub enum MembershipError {
 
 /// Everything the task needs.
 pub(crate) struct Membership {
+    /// This node's controller, whose store shows whether the data directory is an old copy.
+    pub controller: Option<Controller>,
     pub client: ControllerClient,
     pub controllers: Arc<dyn Controllers>,
     pub partitions: Partitions,
@@ -82,6 +85,9 @@ enum SessionOver {
 impl Membership {
     /// Runs until a goodbye has been said, or the broker cannot be a member.
     pub async fn run(mut self) -> Result<(), MembershipError> {
+        if let Some(controller) = self.controller.take() {
+            self.registration.old_copy = self.is_old_copy(&controller).await;
+        }
         loop {
             let epoch = match self.register().await {
                 // A removed broker keeps running, because a supervisor would restart a process that exits.
@@ -116,7 +122,23 @@ impl Membership {
         }
     }
 
+    /// Waits for another controller's word on this node's store. Metadata prove that a quorum runs, so the wait ends soon
+    /// after they have arrived.
+    async fn is_old_copy(&self, controller: &Controller) -> bool {
+        let mut published = self.published.watch();
+        let has_quorum = async {
+            while self.published.image().applied_index() == 0 && published.changed().await.is_ok() {}
+            sleep(STORE_CHECK_TIMEOUT).await;
+        };
+        tokio::select! {
+            is_outdated = controller.had_outdated_store() => is_outdated,
+            () = has_quorum => false,
+        }
+    }
+
     fn renew_logs(&mut self, statuses: &[PartitionStatus]) {
+        self.registration.old_copy = false;
+        self.registration.short_logs.clear();
         // Open replicas report their own damage. A log that could not be opened has no status, and is still damaged.
         let open: BTreeMap<_, _> = statuses.iter().map(|one| (place_of(one), one.partition)).collect();
         let damaged = &mut self.registration.damaged;

@@ -3,6 +3,7 @@
 use klamm_broker::partitions::{DirectoryStatus, RecoveredReplica, RecoveryReports};
 use klamm_metadata_records::requests::{
     DamagedReplica, DirectoryPath, DirectoryReport, LastRun as LastRunMessage, RegisterBrokerRequest, ReplicaLog,
+    ShortLog,
 };
 use klamm_metadata_records::{Bytes, id_bytes};
 use klamm_types::DirectoryId;
@@ -14,6 +15,11 @@ use crate::lifecycle::directory::{DataDirectory, LastRun};
 pub(super) fn logs(reports: &RecoveryReports, directories: &DataDirectories) -> RegisterBrokerRequest {
     let mut request = RegisterBrokerRequest::default();
     for (directory, report) in reports {
+        request.short_logs.extend(report.short_logs.iter().map(|id| ShortLog {
+            topic_id: id_bytes(id.topic.as_bytes()),
+            partition: id.partition.0,
+            directory_id: id_bytes(directory.as_bytes()),
+        }));
         let directory = optional_id(Some(*directory).filter(|_| directories.count() > 1));
         for replica in &report.replicas {
             request.damaged.extend(damaged(replica, &directory));

@@ -20,8 +20,7 @@ use klamm_broker::tier::Tier;
 use klamm_bucket::Buckets;
 use klamm_controller::{Controller, ControllerClient, ControllerConfig, Timing};
 use klamm_log::RealDisk;
-use klamm_metadata::feature;
-use klamm_metadata::feature::{METADATA_LEVEL_MAX, supported};
+use klamm_metadata::feature::{self, METADATA_LEVEL_MAX, supported};
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::metadata::Listener;
 use klamm_metadata_records::requests::RegisterBrokerRequest;
@@ -55,6 +54,7 @@ use crate::lifecycle::foreign::check_standalone;
 
 /// What a broker is built from.
 struct Parts {
+    controller: Option<Controller>,
     client: ControllerClient,
     controllers: Arc<dyn Controllers>,
     published: PublishedImage,
@@ -202,6 +202,7 @@ impl Starting {
         let following = images::start(&client, partitions.cloned(), controller.clone());
         self.watch_for_failure(following.ended, controller.as_ref());
         let parts = Parts {
+            controller: controller.clone(),
             client: client.clone(),
             controllers: controllers.clone(),
             published: following.published.clone(),
@@ -402,6 +403,7 @@ impl Starting {
         });
         let (goodbye, goodbye_wish) = oneshot::channel();
         let membership = Membership {
+            controller: parts.controller.clone(),
             client: parts.client.clone(),
             controllers: parts.controllers.clone(),
             partitions: partitions.clone(),

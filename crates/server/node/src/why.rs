@@ -6,7 +6,7 @@ use klamm_coordinator::history;
 use klamm_metadata::Image;
 use klamm_metadata::history::{BrokerEntry, ControllerEntry, PartitionEntry, Reason, render};
 use klamm_metadata_records::metadata::PlanDecision;
-use klamm_types::{ErrorCode, NodeId, PartitionId};
+use klamm_types::{ErrorCode, NodeId, PartitionId, TopicPartition};
 use serde::{Deserialize, Serialize};
 
 use super::Node;
@@ -201,9 +201,19 @@ fn of_topic(image: &Image, name: &str, partition: Option<i32>, max: usize) -> Re
     };
     let mut newest = Newest::new(max);
     for partition in asked {
-        for entry in image.partition_history(topic.id, PartitionId(partition)) {
-            newest.push(partition_entry(name, partition, &entry));
+        let id = TopicPartition {
+            topic: topic.id,
+            partition: PartitionId(partition),
+        };
+        let history = image.partition_history(id.topic, id.partition);
+        let mut entries: Vec<_> = history
+            .iter()
+            .map(|entry| partition_entry(name, partition, entry))
+            .collect();
+        if let Some((last, wait)) = entries.last_mut().zip(image.explain_wait(id)) {
+            last.text = format!("{}; {wait}", last.text);
         }
+        entries.into_iter().for_each(|entry| newest.push(entry));
     }
     Ok(newest)
 }

@@ -69,6 +69,16 @@ impl Checkpoints {
         self.known.lock().offsets.get(&partition).copied()
     }
 
+    /// The high watermarks of all partitions.
+    pub(crate) fn high_watermarks(&self) -> BTreeMap<TopicPartition, Offset> {
+        let known = self.known.lock();
+        known
+            .offsets
+            .iter()
+            .map(|(&id, offsets)| (id, offsets.high_watermark))
+            .collect()
+    }
+
     /// Records newer offsets. The next `write` puts them on the disk; this call never waits for it.
     pub fn update(&self, partition: TopicPartition, newer: CheckpointOffsets) {
         let mut known = self.known.lock();

@@ -20,6 +20,9 @@ use crate::open::{Opening, open};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
     pub replicas: Vec<RecoveredReplica>,
+    /// The logs that end below their stored high watermarks, and the missing logs that a checkpoint or a journal names.
+    /// Only the controller knows whether such a replica should be complete.
+    pub short_logs: Vec<TopicPartition>,
 }
 
 /// One replica as recovery found it.
@@ -62,6 +65,8 @@ pub struct Recovery {
     dir: Arc<DataDir>,
     last_stop: LastStop,
     journals: OldJournals,
+    /// As the last run has stored them.
+    high_watermarks: Arc<BTreeMap<TopicPartition, Offset>>,
 }
 
 impl Recovery {
@@ -69,6 +74,7 @@ impl Recovery {
     pub fn begin(dir: Arc<DataDir>, last_stop: LastStop, layout: &JournalLayout<'_>) -> Result<Recovery, DiskError> {
         let journals = OldJournals::find(&dir, last_stop, layout)?;
         Ok(Recovery {
+            high_watermarks: Arc::new(dir.checkpoints.high_watermarks()),
             dir,
             last_stop,
             journals,
@@ -159,6 +165,24 @@ impl Recovery {
         Ok(recovered)
     }
 
+    fn short_logs(&self, found: &[RecoveredReplica]) -> Vec<TopicPartition> {
+        let ends: BTreeMap<_, _> = found.iter().map(|log| (log.partition, log.log_end_offset)).collect();
+        let is_short =
+            |&(id, &committed): &(&TopicPartition, &Offset)| committed > ends.get(id).copied().unwrap_or(Offset(0));
+        let mut short: Vec<_> = self
+            .high_watermarks
+            .iter()
+            .filter(is_short)
+            .map(|(&id, _)| id)
+            .collect();
+        for journal in self.journals.contents() {
+            short.extend(journal.partitions().filter(|id| !ends.contains_key(id)));
+        }
+        short.sort();
+        short.dedup();
+        short
+    }
+
     fn conclude(self, logs: &[(NamedPartition, Opened)]) -> Result<Recovered, DiskError> {
         // Checkpoints above a recovered log end must be lowered on the disk before anything new is appended.
         self.dir.checkpoints.write()?;
@@ -174,6 +198,7 @@ impl Recovery {
                 self.dir.unopened.lock().insert(partition.id, journals);
             }
         }
+        report.short_logs = self.short_logs(&report.replicas);
         Ok(Recovered {
             report,
             may_stop_cleanly: unopened.is_empty() || self.last_stop == LastStop::Clean,

@@ -97,6 +97,9 @@ struct Arguments {
     /// Turn frequent corruption of logs on or off. By default, one seed in ten has it.
     #[arg(long, value_enum)]
     corruption: Option<Switch>,
+    /// Turn old copies of disks and folders on or off. By default, about one seed in twenty has them.
+    #[arg(long, value_enum)]
+    old_copies: Option<Switch>,
     /// Turn several data threads and journals per broker on or off. By default, one seed in three has them.
     #[arg(long, value_enum)]
     data_threads: Option<Switch>,
@@ -144,6 +147,7 @@ impl Arguments {
             disks: self.disks,
             passing_faults: self.passing_faults,
             corruption: self.corruption,
+            old_copies: self.old_copies,
             threads: self.data_threads,
             #[cfg(debug_assertions)]
             bug: self.bug()?,
@@ -180,6 +184,7 @@ impl Arguments {
             ("disks", self.disks),
             ("passing-faults", self.passing_faults),
             ("corruption", self.corruption),
+            ("old-copies", self.old_copies),
             ("data-threads", self.data_threads),
         ] {
             match switch {

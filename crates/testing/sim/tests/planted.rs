@@ -172,6 +172,7 @@ fn hunt(bug: Bug) -> Caught {
         tiering: only_for(&NEED_TIERING),
         disks: only_for(&NEED_DISKS),
         threads: only_for(&[Bug::IgnoreFormerJournals]),
+        old_copies: only_for(&[Bug::TrustOldSnapshot]),
         passing_faults: Some(Switch::Off),
         corruption: Some(Switch::Off),
         ..Options::default()

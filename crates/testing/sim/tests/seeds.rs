@@ -107,6 +107,26 @@ fn a_careless_operator_destroys_no_records() {
 }
 
 #[test]
+fn old_copies_and_lost_folders_lose_no_records() {
+    let options = Options {
+        old_copies: Some(Switch::On),
+        ..Options::default()
+    };
+    let outcomes = outcomes(0..5, options);
+    for outcome in &outcomes {
+        assert_eq!(
+            outcome.violation, None,
+            "seed {} with --old-copies on",
+            outcome.plan.seed
+        );
+    }
+    let any = |happened: fn(&Counts) -> bool| outcomes.iter().any(|outcome| happened(&outcome.counts));
+    assert!(any(|it| it.old_disks > 0));
+    assert!(any(|it| it.old_folders > 0));
+    assert!(any(|it| it.lost_folders > 0));
+}
+
+#[test]
 fn passing_faults_need_no_restart() {
     let options = Options {
         passing_faults: Some(Switch::On),

@@ -1,5 +1,6 @@
 //! Finds the problems that leaders and in-sync replicas do not show. This file asks the cluster, and `rules` decides.
 
+mod doubts;
 mod recovery;
 mod rules;
 mod storage;
@@ -48,7 +49,7 @@ pub enum ProblemArea {
 /// How serious a problem is, beginning with the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// Work has stopped.
+    /// Work has stopped, or records are lost.
     Critical,
     Warning,
     /// A check was refused or got no response, so it may have missed a problem.

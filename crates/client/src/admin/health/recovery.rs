@@ -31,6 +31,11 @@ impl Survey<'_> {
             let entries = entries.unwrap_or_default();
             let value = |name: &str| entries.iter().find(|entry| entry.name == name)?.value.as_deref();
             is_held |= value("klamm.recovery.hold") == Some("true");
+            problems.extend(
+                entries
+                    .iter()
+                    .filter_map(|entry| super::doubts::problem(broker, &entry.name, entry.value.as_deref()?)),
+            );
             for (name, records) in KEPT {
                 if let Some(bytes) = value(name).and_then(|bytes| bytes.parse::<u64>().ok()) {
                     problems.push(warning(

@@ -13,6 +13,7 @@ pub const SCHEMAS_TOPIC: &str = "_schemas";
 pub const HIGHEST_SCHEMA_ID: &str = "klamm.schemas.highest.id";
 /// The setting that a quorum recovery turns on.
 pub const RECOVERY_HOLD: &str = "klamm.recovery.hold";
+pub(super) const ELECTION_WAIT: &str = "klamm.election.wait.ms";
 pub(super) const DELETED_RETENTION: &str = "klamm.deleted.topic.retention.ms";
 pub(super) const DELETED_PARTITIONS_MAX: &str = "klamm.deleted.topic.max.partitions";
 
@@ -23,6 +24,7 @@ pub fn survives_replacement(name: &str) -> bool {
         name,
         HIGHEST_SCHEMA_ID
             | RECOVERY_HOLD
+            | ELECTION_WAIT
             | DELETED_RETENTION
             | DELETED_PARTITIONS_MAX
             | BACKUP_MAX_LOSS
@@ -256,6 +258,14 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         Bounds::Range(0, i64::MAX),
         "How long a deleted topic can be restored. A change also applies to topics that are already deleted, and 0 \
          makes deletions final. The default is 0 in clusters that were created below metadata level 9.",
+    ),
+    cluster(
+        ELECTION_WAIT,
+        Kind::Long,
+        "30000",
+        Bounds::Range(0, i64::MAX),
+        "How long a restarted replica waits for absent replicas, whose logs would show whether it is an old copy. \
+         It is then elected unverified. With 0, logs are not compared, and the first eligible replica leads.",
     ),
     cluster(
         "klamm.max.groups",

@@ -116,6 +116,11 @@ pub struct GroupConfig {
 }
 
 impl Image {
+    /// `klamm.election.wait.ms`.
+    pub fn election_wait_ms(&self) -> u64 {
+        cluster(self, super::cluster_table::ELECTION_WAIT)
+    }
+
     /// The groups with settings of their own, sorted by name.
     pub fn group_configs(&self) -> impl Iterator<Item = (&str, GroupConfig)> {
         let groups = self.configs().range(Resource::Group("".into())..);

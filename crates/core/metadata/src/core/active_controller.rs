@@ -13,6 +13,7 @@ use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_types::{ErrorCode, Moment};
 
+use super::election_waits::ElectionWaits;
 use super::sessions::Sessions;
 use super::take_up::{Answer, TakeUp, is_read_back};
 use super::{Effect, Event, Outcome, ProposalId, RequestId, Settings, Step, Stop};
@@ -41,6 +42,7 @@ pub(super) struct ActiveController {
     held: bool,
     sessions: Sessions,
     take_up: TakeUp,
+    election_waits: ElectionWaits,
     next_balance: Option<Moment>,
     /// When replication targets were last checked, and the applied index at that time.
     last_raise: Option<(Moment, u64)>,
@@ -104,6 +106,7 @@ impl ActiveController {
             held: false,
             sessions: Sessions::default(),
             take_up: TakeUp::default(),
+            election_waits: ElectionWaits::default(),
             next_balance: None,
             last_raise: None,
             next_purge: Moment::default(),
@@ -275,6 +278,7 @@ impl ActiveController {
         }
         self.sessions.decide(step, &mut overlay);
         let replies = self.decide_queue(step, &mut overlay);
+        self.election_waits.check(step, &mut overlay);
         self.balance(step, &mut overlay);
         self.raise_replication(step, &mut overlay);
         if self.ticked && self.next_purge <= step.now.moment {

@@ -15,6 +15,7 @@
 //! Every controller, leading or not, gets all applied entries. This code does no I/O and reads no clock.
 
 mod active_controller;
+mod election_waits;
 mod events;
 mod sessions;
 mod take_up;

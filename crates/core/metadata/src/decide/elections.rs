@@ -12,11 +12,11 @@ use klamm_types::{ErrorCode, NodeId, TopicPartition};
 
 use super::directories::relocate;
 use super::handover::was_unreachable;
-use super::leadership::{furthest_reported_log, read_partition};
+use super::leadership::read_partition;
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use super::placement::pick_directory;
 use crate::config::HISTORY_TOPIC;
-use crate::image::{Image, PartitionState};
+use crate::image::{Image, PartitionState, furthest_reported_log};
 
 pub(super) fn elect_leaders(overlay: &mut Overlay, request: &ElectLeadersRequest) -> ElectLeadersReply {
     let mut partitions = Vec::new();

@@ -6,10 +6,9 @@
 use klamm_metadata_records::metadata::{BrokerStep, Cause};
 use klamm_types::{NodeId, Timestamp, TopicPartition};
 
-use super::leadership::furthest_reported_log;
 use super::overlay::Overlay;
 use crate::history::PartitionEntry;
-use crate::image::PartitionState;
+use crate::image::{PartitionState, furthest_reported_log};
 
 /// If the next leader is unreachable too, the partition returns to an earlier one only after this time.
 const HAND_BACK_DELAY_MS: i64 = 5 * 60_000;

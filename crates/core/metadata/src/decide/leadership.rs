@@ -4,7 +4,7 @@
 //! * **ISR**: the one that the caller asks for, without disqualified replicas.
 //! * **Leader**: stays if it may. Otherwise the first replica in the ISR that may lead, then the first in the ELR, then
 //!   (see [`Draft::elect_with_loss`]) one that may have lost records, then none. A broker with a full disk
-//!   leads only if no other ISR member can.
+//!   leads only if no other ISR member can. An ELR member that has restarted must win a comparison of the logs.
 //! * **ELR** (KIP-966): empty while the ISR has its minimum size. Below the minimum the high watermark does not move,
 //!   so replicas that leave the ISR still hold every committed record and stay eligible, unless they are disqualified.
 //! * **Epochs**: the leader epoch grows with each change of leader and whenever the leader is deposed, even if the same
@@ -19,10 +19,12 @@ use klamm_metadata_records::{BadField, id_bytes, uuid};
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{DirectoryId, LeaderEpoch, NodeId, PartitionId, TopicId, TopicPartition};
 
+use super::contenders::{settle_contenders, settle_doubt};
 use super::moves::finish_if_ready;
 use super::overlay::{Overlay, Why};
 use super::recover::{awaits_moved_logs, has_missing_logs};
 use crate::image::{Image, LastKnown, LogEnd, PartitionState, Reassignment, Topic, directory_bytes};
+use crate::image::{furthest_log, furthest_reported_log};
 
 /// How many former replicas a partition remembers from earlier moves. A forgotten broker keeps its log as a stray.
 const FORMER_MAX: usize = 32;
@@ -61,7 +63,11 @@ pub(super) struct Draft {
     pub recalled: Vec<NodeId>,
     /// Replaces or withdraws the log end that a replica has reported.
     pub reported: Option<(NodeId, Option<LogEnd>)>,
-    /// An unclean election no longer waits for the log ends of live replicas.
+    /// Replicas that may lead only after a comparison of the logs.
+    pub contenders: Vec<NodeId>,
+    /// Logs that end before this leader epoch can no longer object to a truncation.
+    pub loss_epoch: Option<LeaderEpoch>,
+    /// The election no longer waits for the log ends of other replicas.
     pub reports_overdue: bool,
     /// An operator has just allowed unclean elections, which overrides the recovery hold for this change.
     pub unclean_requested: bool,
@@ -73,6 +79,7 @@ pub(super) struct Draft {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Elected {
     Clean(Option<NodeId>),
+    Contender(NodeId, Cause),
     WithLoss(NodeId, Cause),
 }
 
@@ -102,6 +109,8 @@ impl Draft {
             candidate: None,
             recalled: Vec::new(),
             reported: None,
+            contenders: Vec::new(),
+            loss_epoch: old.loss_epoch,
             reports_overdue: false,
             unclean_requested: false,
             settle: false,
@@ -119,7 +128,7 @@ impl Draft {
     }
 
     /// The complete change; `None` if nothing changes and `settle` is not set.
-    pub fn finish(&self, image: &Image, topic: &Topic, old: &PartitionState) -> Option<Outcome> {
+    pub fn finish(&self, image: &Image, key: TopicPartition, topic: &Topic, old: &PartitionState) -> Option<Outcome> {
         let mut new = self.reassign(old);
         new.isr = self.isr.clone();
         new.isr
@@ -133,24 +142,23 @@ impl Draft {
         let min_isr = image.effective_min_isr(topic, &new);
         self.settle_elr(old, &mut new, min_isr);
         self.settle_reports(image, old, &mut new);
-        let (possible_loss, cause) = match self.elect(image, topic, old, &new) {
-            Elected::Clean(leader) => {
-                new.leader = leader;
-                if let Some(leader) = leader.filter(|leader| !new.isr.contains(leader)) {
-                    new.isr.push(leader);
-                    self.settle_elr(old, &mut new, min_isr);
-                }
-                (false, None)
-            }
-            Elected::WithLoss(leader, cause) => {
-                // From now on the other logs are compared with this leader's, so older reports about them are void.
-                new.leader = Some(leader);
-                new.isr = vec![leader];
-                new.elr.clear();
-                new.last_known_elr.clear();
-                (true, Some(cause))
-            }
+        settle_contenders(self, &mut new);
+        let (leader, possible_loss, cause) = match self.elect(image, key, topic, &new) {
+            Elected::Clean(leader) => (leader, false, None),
+            Elected::Contender(leader, cause) => (Some(leader), false, Some(cause)),
+            Elected::WithLoss(leader, cause) => (Some(leader), true, Some(cause)),
         };
+        new.leader = leader;
+        if possible_loss {
+            // From now on the other logs are compared with this leader's, so older reports about them are void.
+            new.isr = Vec::from_iter(leader);
+            new.elr.clear();
+            new.last_known_elr.clear();
+        } else if let Some(leader) = leader.filter(|leader| !new.isr.contains(leader)) {
+            new.isr.push(leader);
+            self.settle_elr(old, &mut new, min_isr);
+        }
+        settle_contenders(self, &mut new);
         if new.leader.is_some() && new.isr != old.isr {
             new.reported_logs.clear();
         }
@@ -163,6 +171,8 @@ impl Draft {
         if self.epoch_floor > old.leader_epoch {
             new.leader_epoch = self.epoch_floor.next();
         }
+        let begins_loss = possible_loss && image.has_objections();
+        new.loss_epoch = self.loss_epoch.max(begins_loss.then_some(new.leader_epoch));
         if new == *old && !self.settle {
             return None;
         }
@@ -241,8 +251,12 @@ impl Draft {
         }
     }
 
-    fn elect(&self, image: &Image, topic: &Topic, old: &PartitionState, new: &PartitionState) -> Elected {
+    /// `new` still names the old leader.
+    fn elect(&self, image: &Image, key: TopicPartition, topic: &Topic, new: &PartitionState) -> Elected {
         if let Some(chosen) = self.force {
+            if new.contenders.contains(&chosen) && new.elr.contains(&chosen) {
+                return Elected::Contender(chosen, Cause::UnverifiedElection);
+            }
             if new.isr.contains(&chosen) || new.elr.contains(&chosen) {
                 return Elected::Clean(Some(chosen));
             }
@@ -255,7 +269,7 @@ impl Draft {
         {
             return Elected::Clean(Some(preferred));
         }
-        let stays = old.leader.filter(|leader| in_isr(leader) && !self.depose);
+        let stays = new.leader.filter(|leader| in_isr(leader) && !self.depose);
         let has_space = |broker: &NodeId| {
             in_isr(broker) && self.may_lead(image, new, *broker) && !image.is_replica_full(new, *broker)
         };
@@ -265,7 +279,7 @@ impl Draft {
         if let Some(leader) = stays.filter(|&leader| self.may_lead(image, new, leader)) {
             return Elected::Clean(Some(leader));
         }
-        let in_elr = |broker: &NodeId| new.elr.contains(broker);
+        let in_elr = |broker: &NodeId| new.elr.contains(broker) && !new.contenders.contains(broker);
         let mut may_lead = new
             .replicas
             .iter()
@@ -286,7 +300,15 @@ impl Draft {
         if stays.is_some_and(|leader| image.is_alive(leader)) {
             return Elected::Clean(stays);
         }
-        self.elect_with_loss(image, topic, new)
+        match image.compare_logs(key, new) {
+            None => self.elect_with_loss(image, topic, new),
+            Some(found) if found.awaited.is_empty() && new.reported_logs.len() == 1 => {
+                Elected::Clean(Some(found.winner))
+            }
+            Some(found) if found.awaited.is_empty() => Elected::Contender(found.winner, Cause::LogsCompared),
+            Some(found) if self.reports_overdue => Elected::Contender(found.winner, Cause::UnverifiedElection),
+            Some(_) => Elected::Clean(None),
+        }
     }
 
     /// Called if no replica that may lead is sure to hold all committed records. If no replica is complete, the last
@@ -344,28 +366,6 @@ impl Draft {
     }
 }
 
-/// The replica with the longest log, as it has reported or as it had when it registered.
-pub(super) fn furthest_reported_log(state: &PartitionState, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-    furthest_log(state, |broker| {
-        let end = state.reported_end(broker).or(state.last_known_end(broker));
-        end.filter(|_| eligible(broker))
-    })
-}
-
-/// The replica with the longest log; the first in the replica list if there is a tie.
-fn furthest_log(state: &PartitionState, end_of: impl Fn(NodeId) -> Option<LogEnd>) -> Option<NodeId> {
-    let logs = state
-        .replicas
-        .iter()
-        .rev()
-        .filter_map(|&replica| Some((end_of(replica)?, replica)));
-    let logs = logs.filter(|(end, _)| !end.is_missing());
-    let (newest, holder) = logs.clone().max_by_key(|(end, _)| *end)?;
-    // A log whose records have all been deleted has no last epoch, but every offset below its end was committed.
-    let emptied = logs.filter(|(end, _)| end.last_epoch == LeaderEpoch::NONE && end.end_offset > newest.end_offset);
-    Some(emptied.max_by_key(|(end, _)| *end).map_or(holder, |(_, broker)| broker))
-}
-
 /// The change that gives a group history the leader of its offsets, if one is needed. `key` is either companion.
 fn follow_coordinator(image: &Image, key: TopicPartition) -> Option<(TopicPartition, Draft)> {
     let companion = image.companion(key)?;
@@ -420,7 +420,8 @@ impl Overlay {
     pub(super) fn write_change(&mut self, key: TopicPartition, draft: &Draft, why: Why<'_>) -> Option<Outcome> {
         let topic = self.image().topic(key.topic)?;
         let old = topic.partition(key.partition)?;
-        let outcome = draft.finish(self.image(), topic, old)?;
+        let mut outcome = draft.finish(self.image(), key, topic, old)?;
+        settle_doubt(self, old, &mut outcome, why);
         let directories = if outcome.state.directories == old.directories {
             Vec::new()
         } else {

@@ -10,6 +10,7 @@ use klamm_metadata_records::requests::LogReport;
 use klamm_types::{LeaderEpoch, LogEndOffset, NodeId};
 
 use super::leadership::{Draft, read_partition};
+use super::objections;
 use super::overlay::{Overlay, Refusal, Why};
 use crate::image::{LogEnd, LogRequest, PartitionState};
 
@@ -28,13 +29,19 @@ pub(super) fn note_log(overlay: &mut Overlay, broker: NodeId, report: &LogReport
     let Some((topic, state)) = image.topic(key.topic).zip(image.partition(key.topic, key.partition)) else {
         return Ok(());
     };
-    let is_valid = state.leader_epoch == LeaderEpoch(report.leader_epoch) && report.log_end_offset >= 0;
-    let Some(request) = image.log_request(topic, state, broker).filter(|_| is_valid) else {
+    if state.leader_epoch != LeaderEpoch(report.leader_epoch) || report.log_end_offset < 0 {
         return Ok(());
-    };
+    }
     let end = LogEnd {
         last_epoch: LeaderEpoch(report.last_epoch),
         end_offset: LogEndOffset(report.log_end_offset),
+    };
+    if report.objects {
+        objections::hear(overlay, key, broker, end);
+        return Ok(());
+    }
+    let Some(request) = image.log_request(topic, state, broker) else {
+        return Ok(());
     };
     let mut draft = Draft::new(state);
     match request {
@@ -42,10 +49,12 @@ pub(super) fn note_log(overlay: &mut Overlay, broker: NodeId, report: &LogReport
         LogRequest::Recovery => {
             draft.disqualified.insert(broker, Some(end));
         }
+        LogRequest::Confirmation(_) if report.contains_eligible_log => draft.contenders.push(broker),
+        LogRequest::Confirmation(_) => draft.reported = Some((broker, Some(end))),
         LogRequest::Takeover if !report.overdue => return Ok(()),
         LogRequest::Election | LogRequest::Takeover => {
-            draft.reported = Some((broker, Some(end)));
-            draft.reports_overdue = report.overdue;
+            draft.reported = Some((broker, Some(end))).filter(|_| state.reported_end(broker) != Some(end));
+            draft.reports_overdue = report.overdue && image.allows_unclean_election(&topic.name);
         }
     }
     overlay.write_draft(key, &draft, Why::new(Cause::LogReported, "").about(broker));

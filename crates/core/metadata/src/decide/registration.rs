@@ -2,7 +2,7 @@
 //!
 //! The entry that grants the new broker epoch also deposes the broker from all partitions that it led, which raises
 //! their leader epochs. It removes the broker from every ISR, and from the ELR where its disks do not prove that the
-//! replica is complete.
+//! replica is complete. No disk proves that it is not an old copy, so the remaining ELR members become contenders.
 
 mod recovered;
 mod report;
@@ -12,9 +12,10 @@ use klamm_metadata_records::metadata::{Cause, RegisterBroker};
 use klamm_metadata_records::requests::{RegisterBrokerReply, RegisterBrokerRequest};
 use klamm_metadata_records::{Bytes, id_bytes, uuid};
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{BrokerEpoch, ClusterId, DirectoryId, ErrorCode, TopicId, TopicPartition};
+use klamm_types::{BrokerEpoch, ClusterId, DirectoryId, ErrorCode, NodeId, TopicId, TopicPartition};
 
 use super::broker_configs::keep_cordons;
+use super::contenders::doubts_restarts;
 use super::directories::{drop_dead_targets, with_directory};
 use super::leadership::Draft;
 use super::log_reports::claim_of_stopped;
@@ -46,6 +47,7 @@ enum Basis {
 /// Higher reported epochs are refused, because they would use up the numbers.
 pub(super) const LEADER_EPOCH_MAX: i32 = i32::MAX / 2;
 const OFFLINE: &str = "the replica's directory is offline";
+const SHORT: &str = "its directory is missing, or has lost committed records";
 
 pub(super) fn register_broker(
     overlay: &mut Overlay,
@@ -220,6 +222,7 @@ fn malformed(error: klamm_metadata_records::BadField) -> Refusal {
 fn settle_partitions(overlay: &mut Overlay, report: &Report, basis: Basis) {
     let broker = report.broker;
     let mut successors = Successors::of(broker);
+    let doubts_restarts = doubts_restarts(overlay.image());
     let mut durability: Option<(TopicId, Durability)> = None;
     for key in overlay.partitions_where(|_, state| state.replicas.contains(&broker)) {
         let Some(topic) = overlay.image().topic(key.topic) else {
@@ -237,20 +240,43 @@ fn settle_partitions(overlay: &mut Overlay, report: &Report, basis: Basis) {
         else {
             continue;
         };
-        let (mut draft, why) = match basis {
+        let (mut draft, mut why) = match basis {
             Basis::Logs => recovered::settle_by_log(report, key, state),
             Basis::Metadata => settle_partition(report, key, state, level),
         };
+        if report.is_old_copy && state.is_complete(broker) && !draft.disqualified.contains_key(&broker) {
+            why = distrust_old_copy(&mut draft, state, broker);
+        }
         if basis == Basis::Logs && state.is_moving() && state.isr.is_empty() {
             recovered::target_holders(&mut draft, state, state.replicas.clone());
         }
         let found = report.find(key, state.directory_of(broker), basis);
         let is_eligible = state.is_complete(broker) && !draft.disqualified.contains_key(&broker);
-        let competes = state.leader.is_none() && !is_eligible && !found.is_damaged;
+        let may_recover = draft.disqualified.get(&broker) == Some(&Some(LogEnd::STOPPED));
+        let contends = doubts_restarts && (is_eligible || may_recover) && state.replicas.len() > 1;
+        let is_leaderless = state.leader.is_none() || (contends && draft.isr.is_empty());
+        let competes = is_leaderless && (contends || !is_eligible) && !found.is_damaged;
+        draft.contenders.extend(contends.then_some(broker));
         draft.reported = Some((broker, found.log.filter(|_| competes).map(|log| log.end)));
         draft.prefer = successors.choose(overlay.image(), key);
         overlay.write_draft(key, &draft, why);
     }
+}
+
+/// The last complete replica stays eligible, so that the partition gets a leader. A longer log still wins against it.
+fn distrust_old_copy(draft: &mut Draft, state: &PartitionState, broker: NodeId) -> Why<'static> {
+    if state
+        .replicas
+        .iter()
+        .any(|&other| other != broker && state.is_complete(other))
+    {
+        draft.recalled.clear();
+        draft.disqualified.insert(broker, None);
+    } else {
+        // The new epoch puts the cause into the partition's history.
+        draft.new_epoch = true;
+    }
+    Why::new(Cause::OldCopy, "its quorum store was outdated").about(broker)
 }
 
 /// Why the replica may lack records that it acknowledged; `None` if it has them. Records can only be missing if the
@@ -321,6 +347,9 @@ fn settle_partition(
         draft.disqualified.insert(broker, claim.filter(|_| !is_given_up));
         why.cause = Cause::Directory;
         why.evidence = "the replica's log was found in another directory";
+    } else if report.is_short(key, &found) && state.is_complete(broker) && loss.is_none() {
+        draft.disqualified.insert(broker, None);
+        (why.cause, why.evidence) = (Cause::Damage, SHORT);
     } else if found.log.is_none() && report.may_hide_log(state) {
         let claim = claim.or(Some(LogEnd::EMPTY));
         draft.disqualified.insert(broker, claim.filter(|_| !is_given_up));

@@ -176,7 +176,7 @@ fn check_step(before: &Image, after: &Image, story: &str) {
                 .elr
                 .iter()
                 .chain(&new.isr)
-                .any(|&broker| after.may_replica_lead(new, broker));
+                .any(|&broker| after.may_replica_lead(new, broker) && !new.contenders.contains(&broker));
             assert!(!waiting, "an eligible live replica leads: {story}");
         }
     }
@@ -289,6 +289,11 @@ fn clean_elections_stay_within_isr_and_elr() {
 fn elections_and_lost_records() {
     check_scripts(include_str!("tests/elections.txt"), World::new, World::run);
     check_scripts(include_str!("tests/lost_records.txt"), World::new, World::run);
+}
+
+#[test]
+fn old_copies() {
+    check_scripts(include_str!("tests/old_copies.txt"), World::new, World::run);
 }
 
 #[test]

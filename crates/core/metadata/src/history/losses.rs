@@ -3,14 +3,17 @@
 use klamm_metadata_records::metadata::Cause;
 use klamm_types::{LeaderEpoch, NodeId, TopicPartition};
 
+use super::PartitionEntry;
 use crate::image::Image;
 
 impl Image {
     /// The leader epoch after which every election is known to have been clean. The current leader has all committed
-    /// records of this epoch and later ones. Elections that the history has dropped count as unclean.
+    /// records of this epoch and later ones. Unverified elections count as unclean, and so do elections that the history
+    /// has dropped.
     pub fn clean_since(&self, id: TopicPartition) -> LeaderEpoch {
         let history = self.partition_history(id.topic, id.partition);
-        match (history.iter().rfind(|entry| entry.possible_loss), history.first()) {
+        let is_risky = |entry: &&PartitionEntry| entry.possible_loss || entry.reason.cause == Cause::UnverifiedElection;
+        match (history.iter().rfind(is_risky), history.first()) {
             (Some(election), _) => election.after.leader_epoch,
             (None, Some(oldest)) => oldest.before.leader_epoch,
             (None, None) => self

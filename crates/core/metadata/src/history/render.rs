@@ -140,6 +140,13 @@ fn sentence(cause: Cause, it: &str, its: &str) -> String {
         Cause::ReplicaStopped => format!("{its} replica stopped"),
         Cause::LogReported => format!("{it} reported an intact log"),
         Cause::LeaderUnreachable => format!("no follower could reach {it}"),
+        Cause::LogsCompared => "the replicas' logs were compared, and this replica has the longest".to_owned(),
+        Cause::UnverifiedElection => {
+            "the election is unverified, because no other replica has confirmed the restarted leader's log".to_owned()
+        }
+        Cause::OldCopy => format!("{it} started from an old copy of its data directory"),
+        Cause::Objection => format!("{it} holds committed records that the leader lacks"),
+        Cause::LateObjection => format!("{it} sets aside committed records, because the leader has replaced them"),
         Cause::Directory => format!("{its} data directory is unreliable"),
         Cause::UncleanStop => format!("{it} may have lost records that were not flushed"),
         Cause::MinIsrLowered => "min.insync.replicas was lowered".to_owned(),

@@ -9,7 +9,7 @@ use klamm_types::{
     BrokerEpoch, DirectoryId, Incarnation, LeaderEpoch, LogEndOffset, NodeId, PartitionEpoch, PartitionId, TopicId,
 };
 
-use super::{Directory, Reassignment};
+use super::{Directory, Doubt, Reassignment};
 
 /// A named address at which clients reach the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,6 +159,13 @@ pub struct PartitionState {
     pub last_known_elr: Vec<LastKnown>,
     /// The log ends that replicas have reported since the leader or the ISR last changed; see [`super::LogRequest`].
     pub reported_logs: Vec<LastKnown>,
+    /// The replicas that may lead only after a comparison of the logs: eligible replicas that have restarted, and other
+    /// replicas whose logs contain an eligible log.
+    pub contenders: Vec<NodeId>,
+    /// The latest leader epoch that may have begun without some committed records. A log that ends in an earlier epoch
+    /// proves nothing against the leader.
+    pub loss_epoch: Option<LeaderEpoch>,
+    pub doubt: Option<Doubt>,
     pub leader: Option<NodeId>,
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
@@ -229,6 +236,9 @@ impl PartitionState {
             elr: ids(&self.elr),
             last_known_elr: self.last_known_elr.iter().copied().map(LastKnown::to_message).collect(),
             reported_logs: self.reported_logs.iter().copied().map(LastKnown::to_message).collect(),
+            contenders: ids(&self.contenders),
+            loss_epoch: self.loss_epoch.map(|epoch| epoch.0),
+            doubt: self.doubt.map(Doubt::to_message),
             leader_epoch: self.leader_epoch.0,
             partition_epoch: self.partition_epoch.0,
         }
@@ -241,6 +251,9 @@ impl PartitionState {
         self.elr = node_ids(&message.elr);
         self.last_known_elr = message.last_known_elr.iter().map(LastKnown::from_message).collect();
         self.reported_logs = message.reported_logs.iter().map(LastKnown::from_message).collect();
+        self.contenders = node_ids(&message.contenders);
+        self.loss_epoch = message.loss_epoch.map(LeaderEpoch);
+        self.doubt = message.doubt.map(Doubt::from_message);
         self.leader_epoch = LeaderEpoch(message.leader_epoch);
         self.partition_epoch = PartitionEpoch(message.partition_epoch);
     }

@@ -6,10 +6,12 @@
 
 mod apply;
 mod assignment;
+mod comparison;
 mod content;
 mod deleted;
 mod delta;
 mod directories;
+mod doubts;
 mod log_reports;
 mod mirrors;
 mod obstacles;
@@ -34,12 +36,14 @@ use crate::quota::Quotas;
 pub use apply::ApplyError;
 pub(crate) use apply::split_batch;
 pub use assignment::Reassignment;
+pub(crate) use comparison::{furthest_log, furthest_reported_log};
 pub use content::{BrokerState, FeatureRange, LastKnown, Listener, LogEnd, PartitionState, Resource, Topic};
 pub(crate) use content::{config_message, directory_bytes};
 pub use deleted::{DeletedTopic, deleted_name, is_deleted_name};
 pub use delta::{BrokerDelta, Delta, PartitionDelta};
 pub(crate) use directories::target_record;
 pub use directories::{Directory, DirectoryTarget, is_same_path};
+pub use doubts::Doubt;
 pub use log_reports::LogRequest;
 pub use obstacles::WriteObstacle;
 pub use setup::{CLUSTER_NAME_BYTES_MAX, InitialItem};

@@ -1,12 +1,14 @@
 //! Explains why a partition refuses writes with `acks=all`. A mirror's refusal is intended, and does not count.
 
 use klamm_metadata_records::metadata::Cause;
-use klamm_types::{NodeId, PartitionId};
+use klamm_types::{NodeId, PartitionId, TopicPartition};
 
 use super::{Image, LogEnd, PartitionState, Topic};
 use crate::history::PartitionEntry;
 
 const FREE_SPACE: &str = "free space on the full disk";
+const AWAIT_LOGS: &str = "start the brokers that are down, or wait for the unverified election; a lower \
+                          klamm.election.wait.ms ends the wait sooner";
 const ACCEPT_LOSS: &str = "if no complete replica can return, accept the loss with an unclean election";
 
 /// The texts name no partition, so that equal obstacles can be grouped.
@@ -19,6 +21,15 @@ pub struct WriteObstacle {
 impl Image {
     pub fn write_obstacle(&self, topic: &Topic, partition: PartitionId) -> Option<WriteObstacle> {
         let state = topic.partition(partition)?;
+        if let Some(wait) = self.explain_wait(TopicPartition {
+            topic: topic.id,
+            partition,
+        }) {
+            return Some(WriteObstacle {
+                cause: format!("no leader; {wait}"),
+                advice: AWAIT_LOGS.to_owned(),
+            });
+        }
         let minimum = self.effective_min_isr(topic, state);
         let symptom = match state.leader {
             None => "no leader".to_owned(),

@@ -23,7 +23,11 @@ pub(super) struct Isolation {
 
 impl Leader {
     pub(super) fn watch_isolation(&mut self, ctx: &mut Context<'_>) {
-        if self.view.cut_off.is_empty() {
+        let are_old_copies = self
+            .view
+            .cut_off_end
+            .is_some_and(|end| end < ctx.log.high_watermark.into());
+        if self.view.cut_off.is_empty() || are_old_copies {
             self.isolation = None;
             return;
         }

@@ -1,11 +1,12 @@
-//! Reports the log end while the metadata ask for it.
+//! Reports the log end while the metadata ask for it, or when the leader lacks committed records.
 
 use klamm_types::{LeaderEpoch, Moment, Offset};
 
 use super::Replica;
 use super::roles::REPORT_INTERVAL;
-use crate::effect::{Effect, LogReport};
-use crate::view::LogDemand;
+use crate::effect::{Effect, LogFinding, LogReport};
+use crate::event::{Now, SubscribeAnswered};
+use crate::view::{Durability, LogDemand};
 
 /// A wait is overdue after this many times `replica.lag.time.max.ms`.
 const OVERDUE_TIMES: u32 = 2;
@@ -29,12 +30,19 @@ impl Replica {
         if !is_working || is_held_back || view.broker_epoch(self.me) != Some(self.broker_epoch) {
             return;
         }
+        let finding = match demand {
+            LogDemand::IfContains { last_epoch, end } if !self.contains(last_epoch, end, view.settings.durability) => {
+                return;
+            }
+            LogDemand::IfContains { .. } => Some(LogFinding::ContainsEligibleLog),
+            LogDemand::Now | LogDemand::IfCutOff => None,
+        };
         let subject = (demand, view.leader_epoch, self.log.written);
         let mut reporting = match known {
             Some(known) if known.subject == subject => known,
             _ => {
                 let overdue_at = now + view.settings.lag_time_max.saturating_mul(OVERDUE_TIMES);
-                let next_at = if demand == LogDemand::Now { now } else { overdue_at };
+                let next_at = if demand == LogDemand::IfCutOff { overdue_at } else { now };
                 Box::new(Reporting {
                     subject,
                     overdue_at,
@@ -49,8 +57,27 @@ impl Replica {
                 last_epoch: self.log.last_epoch(),
                 end: self.log.written,
                 is_overdue: reporting.overdue_at <= now,
+                finding,
             }));
         }
         self.reporting = Some(reporting);
+    }
+
+    pub(super) fn subscribe_answered(&mut self, now: Now, answered: SubscribeAnswered, effects: &mut Vec<Effect>) {
+        let objects_from = self.view.as_ref().and_then(|view| view.objects_from);
+        self.following(now, effects, |follower, ctx| {
+            if objects_from.is_some_and(|from| follower.must_object(ctx, &answered, from)) {
+                follower.object(ctx);
+            } else {
+                follower.answered(ctx, answered);
+            }
+        });
+    }
+
+    /// Whether this log has every committed record of a log with this end.
+    fn contains(&self, last_epoch: LeaderEpoch, end: Offset, durability: Durability) -> bool {
+        let own = self.log.epochs.end_of(last_epoch, self.log.written);
+        let is_prefix = own.is_some_and(|own| own.epoch == last_epoch && own.end_offset >= end);
+        (is_prefix || end <= self.log.high_watermark.into()) && end <= self.log.counted(durability)
     }
 }

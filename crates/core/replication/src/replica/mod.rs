@@ -239,7 +239,7 @@ impl Replica {
             Event::RecopyOffsetStored { offset } => self.recopy_offset_stored(offset),
             Event::DamageFound { from } => self.damaged(now, from, effects),
 
-            Event::SubscribeAnswered(answered) => self.following(now, effects, |to, ctx| to.answered(ctx, answered)),
+            Event::SubscribeAnswered(answered) => self.subscribe_answered(now, answered, effects),
             Event::ReplicaBatches(message) => self.following(now, effects, |to, ctx| to.on_batches(ctx, message)),
             Event::CreditPaced { subscription, bytes } => {
                 self.following(now, effects, |to, _| to.credit_paced(subscription, bytes));

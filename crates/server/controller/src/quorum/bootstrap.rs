@@ -71,6 +71,7 @@ pub async fn run(node: Arc<Node>) {
     {
         return node.fail(error);
     }
+    node.note_standing(&Ok(()));
     become_member(node).await;
 }
 

@@ -64,7 +64,7 @@ pub async fn confirm(node: &Arc<Node>, raft_id: RaftId) -> Result<Standing, Reca
     let mut told = Instant::now();
     let mut rounds = 0;
     while !*node.stopping.borrow() {
-        let answers = ask(node, &addresses, claim.age).await;
+        let answers = ask(node, &addresses, claim.age, Some(&claim)).await;
         if let Some(outdated) = refuted(&answers, &claim) {
             tracing::warn!(
                 reason = %outdated,
@@ -131,7 +131,7 @@ async fn tell(node: &Node, running: &Running, age: StoreAge) -> Result<bool, Out
         return Ok(false);
     };
     let addresses = addresses(node, running.raft_id, &membership);
-    let answers = ask(node, &addresses, age).await;
+    let answers = ask(node, &addresses, age, None).await;
     // From now on the votes and entries in Raft only grow, so only the age can reveal an old copy.
     let known = answers.iter().map(|answer| Recalled {
         promised: None,
@@ -221,7 +221,8 @@ struct Answer {
     recalled: Recalled,
 }
 
-async fn ask(node: &Node, addresses: &BTreeMap<NodeId, String>, age: StoreAge) -> Vec<Answer> {
+/// Each answer is checked against `claim` at once, so that a silent controller does not delay the node's broker.
+async fn ask(node: &Node, addresses: &BTreeMap<NodeId, String>, age: StoreAge, claim: Option<&Claim>) -> Vec<Answer> {
     let asked = addresses.iter().map(|(id, address)| async move {
         let channel = node.config.dialer.kept(*id, address).ok()?;
         let request = wire::HelloRequest {
@@ -241,6 +242,9 @@ async fn ask(node: &Node, addresses: &BTreeMap<NodeId, String>, age: StoreAge) -
         } else {
             recalled
         };
+        if let Some(claim) = claim.filter(|_| reply.node_id == id.0) {
+            node.note_standing(&recalled.refutes(claim));
+        }
         (reply.node_id == id.0).then_some(Answer {
             raft_id: reply.raft_id,
             recalled,

@@ -24,6 +24,13 @@ pub struct Drive {
     pub has_failed: bool,
 }
 
+/// A copy of a running broker's only disk.
+#[derive(Debug)]
+pub struct VolumeSnapshot {
+    pub disk: SimDisk,
+    pub stored_epoch: BrokerEpoch,
+}
+
 /// A data directory that is online.
 #[derive(Debug)]
 pub struct Directory {

@@ -94,6 +94,8 @@ pub struct Host {
     pub directories: BTreeMap<usize, Directory>,
     /// The logs that the next registration reports, each with its disk.
     pub recovered: Vec<(usize, RecoveredReplica)>,
+    /// By disk: the logs that the first registration reports as short.
+    pub short_logs: BTreeMap<usize, Vec<TopicPartition>>,
     /// With several disks: the recovered logs that wait for the roster's orders.
     pub found: BTreeMap<(usize, TopicPartition), Opened>,
     /// With several disks: the disk that gets each partition's orders.

@@ -139,6 +139,7 @@ impl World {
         } else {
             recovery.finish(&logs, &mut host.roster)?
         };
+        host.short_logs.insert(drive, recovered.report.short_logs);
         let replicas = recovered.report.replicas.into_iter();
         host.recovered.extend(replicas.map(|replica| (drive, replica)));
         host.may_stop_cleanly &= recovered.may_stop_cleanly;

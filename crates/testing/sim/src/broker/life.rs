@@ -98,6 +98,7 @@ impl World {
             threads,
             directories,
             recovered: Vec::new(),
+            short_logs: BTreeMap::new(),
             found: BTreeMap::new(),
             routes: BTreeMap::new(),
             unopened: Default::default(),

@@ -17,6 +17,7 @@ impl World {
             return;
         }
         host.is_registered = false;
+        host.short_logs.clear();
         broker.last_run = LastRun::DiedSameBoot;
         let mut earlier = std::mem::take(&mut host.recovered);
         for own in process.hosted.values() {

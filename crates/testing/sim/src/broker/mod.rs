@@ -34,7 +34,7 @@ use klamm_metadata_records::requests::LastRun;
 use klamm_types::{BrokerEpoch, Incarnation, NodeId, Offset, Timestamp};
 
 pub use disks::{ReadProblem, read_batches};
-pub use drives::Drive;
+pub use drives::{Drive, VolumeSnapshot};
 pub use fetching::{Fetch, RunningFetch};
 pub use flushes::WorkerId;
 pub use hosted::{Asked, Here, Host, Hosted, Process, ReplicaId};
@@ -89,6 +89,9 @@ pub struct Broker {
     pub is_gone: bool,
     /// A fault strikes when the broker next commits a move between its disks.
     pub awaits_interruption: bool,
+    pub snapshot: Option<VolumeSnapshot>,
+    /// Some or all files were replaced by older versions, or a partition's folder was lost.
+    pub was_rolled_back: bool,
 }
 
 /// A worker that waits for a write.
@@ -175,6 +178,8 @@ impl Broker {
             entry_coming: false,
             is_gone: false,
             awaits_interruption: false,
+            snapshot: None,
+            was_rolled_back: false,
         }
     }
 
@@ -245,6 +250,7 @@ impl Broker {
             stored_epoch: drive.stored_epoch,
             is_online: true,
             replicas: Vec::new(),
+            short_logs: Vec::new(),
         };
         Registration {
             node: self.node,
@@ -264,6 +270,7 @@ impl Broker {
         };
         for (number, drive) in registration.drives.iter_mut().enumerate() {
             drive.is_online = host.directories.contains_key(&number);
+            drive.short_logs = host.short_logs.get(&number).cloned().unwrap_or_default();
         }
         for (drive, replica) in &host.recovered {
             registration.drives[*drive].replicas.push(replica.clone());

@@ -1,12 +1,12 @@
 //! Checks the invariants after each step of a replica.
 
-use klamm_invariants::{Broken, Held, core_orderings, isr_superset, no_false_alarm};
+use klamm_invariants::{Broken, Held, core_orderings, intact_copy_wins, isr_superset, no_false_alarm};
 use klamm_record::Batch;
 use klamm_replication::{Alarm, BrokerState, Durability, PartitionView, Role};
 use klamm_types::{NodeId, Offset};
 
 use super::Checks;
-use crate::broker::{Files, Here, ReadProblem, read_batches};
+use crate::broker::{Files, Here, ReadProblem, ReplicaId, read_batches};
 
 impl Checks<'_> {
     pub fn role_changed(&mut self, here: &mut Here<'_>, role: Role) {
@@ -28,8 +28,23 @@ impl Checks<'_> {
             let deleted = self.check_deletions(here.partition, &here.own.log);
             self.hold(deleted.map_err(|broken| broken.at(here.replica_id())));
             let complete = self.ledgers[here.partition].leads(leader_epoch, here.own.log.log_end_offset());
+            if complete.is_err() && self.brokers[here.broker].was_rolled_back {
+                self.hold(self.check_old_copy(here).map_err(|broken| broken.at(here.replica_id())));
+            }
             self.hold(complete.map_err(|broken| broken.at(here.replica_id())));
         }
+    }
+
+    fn check_old_copy(&self, here: &Here<'_>) -> Result<(), Broken> {
+        let partition = here.partition;
+        let copy = |broker: usize| {
+            Some((
+                self.brokers[broker].node,
+                self.end_on_disk(ReplicaId { broker, partition })?,
+            ))
+        };
+        let copies: Vec<_> = (0..self.brokers.len()).filter_map(copy).collect();
+        intact_copy_wins(here.own.log.log_end_offset(), &copies)
     }
 
     /// The leader has answered a deletion of records. The live replicas have this log start on their disks.

@@ -6,6 +6,7 @@ mod disks;
 mod drives;
 mod links;
 mod moves;
+mod old_copies;
 mod passing;
 mod plans;
 mod settings;
@@ -68,6 +69,7 @@ impl World {
             What::FailOpens | What::FailWrites | What::Firewall => self.begin_passing_fault(victim, &fault, rng),
             What::FlipBit => self.flip_bit(victim, rng),
             What::LoseCaches => self.lose_caches(victim, lasts, rng),
+            What::OldCopy => self.roll_back(victim, &fault, rng),
             What::KillMember | What::PauseMember | What::MemberLeaves => self.trouble_member(&fault),
             What::Move => self.move_partition(self.partition_of(&fault), rng),
             What::CancelMove => self.ask_to_reassign(self.partition_of(&fault), None),

@@ -10,11 +10,12 @@ use klamm_metadata_records::requests::{
     ControlledShutdownRequest, CreatableTopic, CreateTopicsRequest, DamagedReplica, DeletableTopic,
     DeleteTopicsRequest, DirectoryMove, DirectoryPath, DirectoryReport, ElectLeadersRequest,
     IncrementalAlterConfigsRequest, IsrMember, LastRun, LogReport as LogMessage, PartitionReassignment,
-    RegisterBrokerRequest, ReplicaAssignment, ReplicaLog, ReportDamageRequest, ReportDiskFullRequest, TopicSetting,
+    RegisterBrokerRequest, ReplicaAssignment, ReplicaLog, ReportDamageRequest, ReportDiskFullRequest, ShortLog,
+    TopicSetting,
 };
 use klamm_metadata_records::{Bytes, id_bytes};
 use klamm_partition::RecoveredReplica;
-use klamm_replication::{AlterOutcome, AlterPartition, Durability, IoFault, LogReport};
+use klamm_replication::{AlterOutcome, AlterPartition, Durability, IoFault, LogFinding, LogReport};
 use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, Incarnation, NodeId, PartitionEpoch, TopicPartition};
 
 use super::Partition;
@@ -37,6 +38,7 @@ pub struct ReportedDrive {
     pub stored_epoch: BrokerEpoch,
     pub is_online: bool,
     pub replicas: Vec<RecoveredReplica>,
+    pub short_logs: Vec<TopicPartition>,
 }
 
 /// The path of the data directory on a broker's disk.
@@ -87,6 +89,11 @@ pub fn register(registration: &Registration, setup: &Setup) -> Request {
                 ..damaged_replica(replica.partition)
             }));
         }
+        request.short_logs.extend(drive.short_logs.iter().map(|id| ShortLog {
+            topic_id: id_bytes(id.topic.as_bytes()),
+            partition: id.partition.0,
+            directory_id: directory_id.clone(),
+        }));
         request.directories.push(DirectoryReport {
             directory_id,
             stored_broker_epoch: drive.stored_epoch.0,
@@ -247,6 +254,8 @@ pub fn report_log(node: NodeId, epoch: BrokerEpoch, partition: TopicPartition, r
             last_epoch: report.last_epoch.0,
             log_end_offset: report.end.0,
             overdue: report.is_overdue,
+            contains_eligible_log: report.finding == Some(LogFinding::ContainsEligibleLog),
+            objects: report.finding == Some(LogFinding::LeaderLacksRecords),
         }],
         ..Default::default()
     })

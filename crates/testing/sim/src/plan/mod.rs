@@ -46,6 +46,8 @@ pub struct Options {
     pub passing_faults: Option<Switch>,
     /// The same for frequent corruption.
     pub corruption: Option<Switch>,
+    /// The same for old copies and lost folders.
+    pub old_copies: Option<Switch>,
     /// The same for several data threads.
     pub threads: Option<Switch>,
     /// A known bug to put back into the cores.
@@ -70,6 +72,7 @@ impl Default for Options {
             disks: None,
             passing_faults: None,
             corruption: None,
+            old_copies: None,
             threads: None,
             #[cfg(debug_assertions)]
             bug: None,
@@ -128,6 +131,7 @@ impl FromStr for Plan {
     fn from_str(text: &str) -> Result<Plan, String> {
         let mut plan = Plan::draw(0, &Options::default());
         plan.setup.threads_max = 1;
+        plan.setup.old_copies = false;
         let mut faults = Vec::new();
         for line in text.lines().map(str::trim) {
             if line.is_empty() || line.starts_with('#') {

@@ -73,6 +73,8 @@ pub struct Setup {
     pub passing_faults: bool,
     /// Bits flip often.
     pub corruption: bool,
+    /// A broker returns with an older version of its disk or of a partition's folder, or without that folder.
+    pub old_copies: bool,
     /// An operator sends random requests, and rebuilds the quorum from old metadata.
     pub careless: bool,
     /// The brokers have a bucket.
@@ -107,6 +109,11 @@ impl Setup {
         if !setup.eager_compaction && is_on(options.corruption, seed ^ 0xf11b_0000, 100) {
             setup.corruption = true;
             setup.spare_one_copy();
+        }
+        let is_plain =
+            setup.disks == 1 && !(setup.moves || setup.careless || setup.corruption || setup.eager_compaction);
+        if is_on(options.old_copies, seed ^ 0x01dc_0000, if is_plain { 150 } else { 0 }) {
+            setup.add_old_copies();
         }
         setup
     }
@@ -165,6 +172,7 @@ impl Setup {
             cold_reads: Rng::new(seed ^ 0xc01d_0000).per_mille(200),
             passing_faults: is_on(options.passing_faults, seed ^ 0x9a55_0000, 200),
             corruption: false,
+            old_copies: false,
             tiering: false,
             tiered_from_start: false,
             local_retention: RetentionPolicy::default(),
@@ -218,6 +226,16 @@ impl Setup {
         if rng.per_mille(500) && !self.eager_compaction {
             self.spare_one_copy();
         }
+    }
+
+    /// Every committed record must have a second copy, which no operator gives up.
+    fn add_old_copies(&mut self) {
+        self.old_copies = true;
+        self.disks = 1;
+        self.moves = false;
+        self.careless = false;
+        self.changes.clear();
+        self.spare_one_copy();
     }
 
     fn spare_one_copy(&mut self) {
@@ -297,6 +315,7 @@ impl Setup {
             ("careless", u8::from(self.careless).to_string()),
             ("cold-reads", u8::from(self.cold_reads).to_string()),
             ("corruption", u8::from(self.corruption).to_string()),
+            ("old-copies", u8::from(self.old_copies).to_string()),
             ("passing-faults", u8::from(self.passing_faults).to_string()),
             ("tiering", u8::from(self.tiering).to_string()),
             ("tiered-from-start", u8::from(self.tiered_from_start).to_string()),
@@ -342,6 +361,7 @@ impl Setup {
             "careless" => self.careless = number()? > 0,
             "cold-reads" => self.cold_reads = number()? > 0,
             "corruption" => self.corruption = number()? > 0,
+            "old-copies" => self.old_copies = number()? > 0,
             "passing-faults" => self.passing_faults = number()? > 0,
             "tiering" => self.tiering = number()? > 0,
             "tiered-from-start" => self.tiered_from_start = number()? > 0,

@@ -59,6 +59,9 @@ counts! {
     parked_fetches
     damaged_leaders
     damaged_headers
+    old_disks
+    old_folders
+    lost_folders
     /// Committed batches that are in no log at the end, but were set aside.
     batches_set_aside
     /// The careless operator's requests, and those of them that were invalid or dry runs.

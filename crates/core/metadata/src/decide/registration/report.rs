@@ -22,6 +22,10 @@ pub(super) struct Report {
     pub broker: NodeId,
     pub incarnation: Incarnation,
     last_run: LastRun,
+    /// The node's quorum store has turned out to be an outdated copy.
+    pub is_old_copy: bool,
+    /// The logs that lack records which their directories knew of.
+    short: BTreeSet<(TopicPartition, Option<DirectoryId>)>,
     /// The working directories, in the broker's order.
     pub directory_order: Vec<DirectoryId>,
     pub directories: BTreeMap<DirectoryId, WorkingDirectory>,
@@ -84,6 +88,8 @@ impl Report {
             broker: NodeId(request.broker),
             incarnation: Incarnation(uuid("incarnation", &request.incarnation).map_err(malformed)?),
             last_run: request.last_run(),
+            is_old_copy: request.old_copy,
+            short: BTreeSet::new(),
             directory_order: Vec::new(),
             directories: BTreeMap::new(),
             states: Vec::new(),
@@ -150,6 +156,10 @@ impl Report {
             if damaged.stopped {
                 self.stopped.insert(copy);
             }
+        }
+        for log in &request.short_logs {
+            let key = read_partition(&log.topic_id, log.partition).map_err(malformed)?;
+            self.short.insert((key, DirectoryId::from_slice(&log.directory_id)));
         }
         for log in &request.replica_logs {
             if log.highest_leader_epoch > LEADER_EPOCH_MAX || log.last_epoch > log.highest_leader_epoch {
@@ -230,6 +240,12 @@ impl Report {
     pub fn may_hide_log(&self, state: &PartitionState) -> bool {
         let mut states = self.states.iter();
         states.any(|directory| directory.offline || state.replicas.len() > 1)
+    }
+
+    /// Whether the log has lost records in its directory. A missing log may instead have been moved to an offline disk.
+    pub fn is_short(&self, key: TopicPartition, found: &Found) -> bool {
+        let may_be_hidden = found.log.is_none() && self.states.iter().any(|directory| directory.offline);
+        self.short.contains(&(key, Some(found.directory))) && !may_be_hidden
     }
 
     /// The committed directory decides between two copies. After a quorum recovery the longest log decides instead.

@@ -233,7 +233,7 @@ impl World {
                 self.decide(|overlay| recover_quorum(overlay, 100));
                 vec![]
             }
-            "stop" | "report" | "doctor" | "wait" => self.fault_command(arguments),
+            "stop" | "report" | "doctor" | "wait" | "timeout" => self.fault_command(arguments),
             _ => self.storage_command(arguments).unwrap_or_else(|| {
                 let request = self.read_request(arguments);
                 outcome(&self.request(request))
@@ -290,6 +290,11 @@ impl World {
             last_run: last_run.into(),
             damaged: damaged.chain(unopened).collect(),
             replica_logs: logs.collect(),
+            short_logs: arguments
+                .list("short")
+                .map(|place| self.short_log(broker, place))
+                .collect(),
+            old_copy: arguments.has("old-copy"),
             features: supported(),
             ..Default::default()
         }

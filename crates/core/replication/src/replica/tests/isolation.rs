@@ -16,6 +16,7 @@ fn an_eligible_follower_reports_once_it_has_waited_in_vain() {
         last_epoch: LeaderEpoch(1),
         end: Offset(10),
         is_overdue: true,
+        finding: None,
     });
     assert!(
         !stage
@@ -43,4 +44,6 @@ fn a_leader_hands_over_only_while_no_follower_advances() {
         reason: ReplaceReason::Unreachable,
     };
     assert_eq!(stage.pass_ticking(1), [request]);
+    stage.image(|view| view.cut_off_end = Some(Offset(7)));
+    assert_eq!(stage.pass_ticking(60_000), [], "the successor is an old copy");
 }

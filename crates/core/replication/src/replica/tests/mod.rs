@@ -9,6 +9,7 @@ mod isr;
 mod leader;
 mod mirroring;
 mod nearest;
+mod old_copies;
 mod overload;
 mod pursuit;
 mod random;

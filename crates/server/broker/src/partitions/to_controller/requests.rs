@@ -12,7 +12,7 @@ use klamm_metadata_records::requests::{
     AlterPartition as AlterMessage, AlterPartitionReply, AlterPartitionRequest, AlterPartitionResult, DamagedReplica,
     IsrMember, LogReport as LogMessage, ReportDamageRequest,
 };
-use klamm_replication::{AlterOutcome, AlterPartition, IoFault, LogReport, ReplaceReason};
+use klamm_replication::{AlterOutcome, AlterPartition, IoFault, LogFinding, LogReport, ReplaceReason};
 use klamm_types::{
     BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionId, TopicId, TopicPartition,
 };
@@ -155,6 +155,8 @@ fn log_message((partition, report): (&TopicPartition, &LogReport)) -> LogMessage
         last_epoch: report.last_epoch.0,
         log_end_offset: report.end.0,
         overdue: report.is_overdue,
+        contains_eligible_log: report.finding == Some(LogFinding::ContainsEligibleLog),
+        objects: report.finding == Some(LogFinding::LeaderLacksRecords),
     }
 }
 

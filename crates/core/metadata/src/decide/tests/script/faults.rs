@@ -1,12 +1,15 @@
 //! The commands for stopped replicas, log reports and their explanations.
 
+use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::requests as r;
 use klamm_metadata_records::requests::controller_request::Request;
 
-use super::{Arguments, World, outcome};
+use super::{Arguments, World, directory_id, outcome};
+use crate::decide::end_wait;
 
 impl World {
-    /// `stop BROKER t-0`, `report BROKER t-0 end=N [last=EPOCH] [overdue]`, `wait minutes=N` or `doctor`.
+    /// `stop BROKER t-0`, `report BROKER t-0 end=N [last=EPOCH] [overdue|contains|objects]`, `wait minutes=N`,
+    /// `timeout` (of the elections that wait for logs) or `doctor`.
     pub(super) fn fault_command(&mut self, arguments: &Arguments<'_>) -> Vec<String> {
         let mut request = r::ReportDamageRequest::default();
         match arguments.words[..] {
@@ -22,7 +25,17 @@ impl World {
                     last_epoch: arguments.number("last").unwrap_or(0),
                     log_end_offset: arguments.number("end").expect("a log end"),
                     overdue: arguments.has("overdue"),
+                    contains_eligible_log: arguments.has("contains"),
+                    objects: arguments.has("objects"),
                 });
+            }
+            ["timeout"] => {
+                self.decide(|overlay| {
+                    for key in overlay.partitions_where(|_, state| overlay.image().awaits_logs(state)) {
+                        end_wait(overlay, key);
+                    }
+                });
+                return Vec::new();
             }
             ["wait"] => {
                 self.now.0 += arguments.number::<i64>("minutes").expect("a time") * 60_000;
@@ -41,6 +54,15 @@ impl World {
         request.broker = arguments.words[1].parse().expect("a broker");
         request.broker_epoch = self.epoch(request.broker);
         outcome(&self.request(Request::ReportDamage(request)))
+    }
+
+    pub(super) fn short_log(&self, broker: i32, place: &str) -> r::ShortLog {
+        let (topic_id, partition) = self.place(place);
+        r::ShortLog {
+            topic_id,
+            partition,
+            directory_id: id_bytes(directory_id(broker, 0).as_bytes()),
+        }
     }
 
     pub(super) fn stopped(&self, place: &str) -> r::DamagedReplica {

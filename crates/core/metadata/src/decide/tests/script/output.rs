@@ -100,5 +100,12 @@ pub(crate) fn show(state: &PartitionState) -> String {
         );
     }
     add("former", list(&state.former));
+    add(
+        "doubt",
+        state
+            .doubt
+            .map(|doubt| format!("{:?}", doubt.cause))
+            .unwrap_or_default(),
+    );
     line
 }
