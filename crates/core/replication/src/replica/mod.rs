@@ -243,7 +243,7 @@ impl Replica {
             Event::ReadDamaged { from } => self.read_damaged(now.moment, from, effects),
             Event::DamageFound { from } => self.damaged(now, from, effects),
 
-            Event::SubscribeAnswered(answered) => self.following(now, effects, |to, ctx| to.answered(ctx, answered)),
+            Event::SubscribeAnswered(answered) => self.subscribe_answered(now, answered, effects),
             Event::ReplicaBatches(message) => self.following(now, effects, |to, ctx| to.on_batches(ctx, message)),
             Event::CreditPaced { subscription, bytes } => {
                 self.following(now, effects, |to, _| to.credit_paced(subscription, bytes));
