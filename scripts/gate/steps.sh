@@ -25,7 +25,7 @@ step format 8 needs=rustfmt reads=rustfmt.toml,"$rust"
 run_format() { cargo fmt --all --check; }
 
 # Builds the tests and examples, and with them klamm, klamm-sim and klamm-faults.
-step build 750
+step build 720
 run_build() { scripts/lib/cargo-test --no-run; }
 
 step lint 3 needs=clippy,build reads=clippy.toml,"$rust"
@@ -149,6 +149,10 @@ run_faults() {
 # A static binary cannot preload another clock, so the tests of clocks always use the debug build.
 step tiering 30 needs=venv,weed,build,binaries reads="$python",tests/tiering
 run_tiering() { DYNAMIC_KLAMM=$target/debug/klamm tests/tiering/run "$tested/klamm" ${quick:+--quick}; }
+
+# Failing reads need a preloaded library too.
+step damaged-files 30 needs=venv,cc,build reads="$python",tests/damaged-files
+run_damaged-files() { tests/damaged-files/run "$target/debug/klamm" ${quick:+--quick}; }
 
 step check 15 needs=venv,binaries reads="$python",tests/check,docs/examples
 run_check() { tests/check/run "$tested/klamm" ${quick:+--quick}; }

@@ -1,0 +1,155 @@
+"""Stories of the scrub and its commands."""
+
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+
+import wire
+from audit import Audit
+from cycle import MAIN_TOPICS
+from file_faults import partition_kinds, spoil
+from fleet import Fleet, Partition
+from workload import Workload
+
+PLAIN, TIERED = Partition("plain", 0), Partition("tiered", 0)
+GIVE_UP = "scrub give-up plain 0 --yes"
+
+
+def filled(fleet: Fleet, **settings: object) -> Workload:
+    fleet.start(*fleet.ids, **settings)
+    workload = Workload(fleet, {Partition(topic, node - 1): node for topic in MAIN_TOPICS for node in fleet.ids})
+    workload.fill()
+    return workload
+
+
+def segment(fleet: Fleet, node: int, partition: Partition) -> Path:
+    return partition_kinds(fleet.data(node) / str(partition))["middle.log"]
+
+
+def rot(fleet: Fleet, node: int, partition: Partition, offset: int) -> range:
+    """Flips a bit among the records of the batch at this offset, and returns the batch's offsets."""
+    log = max(log for log in (fleet.data(node) / str(partition)).glob("*.log") if int(log.stem) <= offset)
+    batch = next(batch for batch in wire.batches(log.read_bytes()) if batch.offsets.stop > offset)
+    chance = Random(f"{fleet.setup.seed} {node} {partition}")
+    fleet.note(f"{partition} on {node}: {spoil(log, 'flip', chance, batch.place[wire.HEADER_BYTES :])}")
+    return batch.offsets
+
+
+def assert_files_intact(workload: Workload) -> None:
+    audit = Audit(workload)
+    audit.files()
+    assert not audit.problems, next(iter(audit.problems.values())).text
+
+
+def assert_healthy(workload: Workload) -> None:
+    audit = Audit(workload)
+    audit.every_leader(1)
+    assert not audit.problems, next(iter(audit.problems.values())).text
+    assert_files_intact(workload)
+    for line in ("scrub run", "scrub status", "doctor"):
+        workload.fleet.run(line)
+
+
+def unread_rot(workload: Workload, *commands: str) -> None:
+    """Node 1 leads some of the partitions and follows the others."""
+    fleet = workload.fleet
+
+    def membership() -> object:
+        return fleet.states(), [fleet.node(node).metric("klamm_broker_isr_shrinks_total") for node in fleet.ids]
+
+    before = membership()
+    for one in workload.ledgers:
+        rot(fleet, 1, one, int(segment(fleet, 1, one).stem))
+    for line in commands:
+        fleet.run(line)
+    assert_files_intact(workload)
+    assert membership() == before, "the scrub has changed a leader or an ISR"
+    assert_healthy(workload)
+
+
+def scrub_on_demand(fleet: Fleet) -> None:
+    unread_rot(filled(fleet), "scrub run --topic plain", "scrub run --broker 1")
+
+
+def scrub_in_background(fleet: Fleet) -> None:
+    unread_rot(filled(fleet, scrub_bytes_per_second=8 << 20, scrub_interval_ms=1000))
+
+
+def give_up(fleet: Fleet) -> None:
+    """Every replica loses the same batch of a committed transaction, which lies between two aborted ones."""
+    workload = filled(fleet)
+    ledger = workload.ledgers[PLAIN]
+    aborted = min(offset for offset in ledger.aborted if offset >= int(segment(fleet, 1, PLAIN).stem))
+    offset = min(offset for offset in ledger.committed() if offset > aborted)
+    fleet.stop(*fleet.ids)
+    (lost,) = {rot(fleet, node, PLAIN, offset) for node in fleet.ids}
+    fleet.start(*fleet.ids)
+    assert fleet.command("scrub run").returncode, "the scrub passes although a batch has no intact copy"
+    assert fleet.command("doctor").returncode, "doctor passes although a batch has no intact copy"
+    assert fleet.command(GIVE_UP.removesuffix(" --yes")).returncode, "give-up needs no confirmation"
+    for node in fleet.ids[2:]:
+        fleet.stop(node)
+        assert fleet.command(GIVE_UP).returncode, "give-up passes while a replica is down"
+        fleet.start(node)
+        assert fleet.command("scrub run").returncode, "a refused give-up has removed the damage"
+    fleet.run(GIVE_UP)
+    for offset in lost:
+        del ledger.records[offset]
+    assert_healthy(workload)
+    # Whatever a second call answers, it must remove nothing.
+    fleet.command(GIVE_UP)
+    fleet.kill(*fleet.ids)
+    fleet.start(*fleet.ids)
+    assert_healthy(workload)
+
+
+def repair_from_bucket(fleet: Fleet) -> None:
+    workload = filled(fleet)
+    log = segment(fleet, 1, TIERED)
+    batch = log.read_bytes()[: next(wire.batches(log.read_bytes())).place.stop]
+    bucket = fleet.folder / "bucket"
+    fleet.wait("the batch is uploaded", lambda: any(batch in one.read_bytes() for one in bucket.rglob("*.data")))
+    fleet.stop(1)
+    rot(fleet, 1, TIERED, int(log.stem))
+    fleet.start(1)
+    fleet.run("scrub run")
+    assert_files_intact(workload)
+    assert_healthy(workload)
+
+
+def rollback(fleet: Fleet) -> None:
+    """The older binary founds the cluster, so that the metadata level allows the way back."""
+    old, new = fleet.setup.old, fleet.setup.klamm
+    assert old
+    fleet.binary = old
+    workload = filled(fleet)
+    for fleet.binary in (new, old, new):
+        for node in fleet.ids:
+            fleet.stop(node)
+            fleet.start(node)
+            fleet.lead({})
+        if fleet.binary == new:
+            assert_healthy(workload)
+        start = workload.ledgers[PLAIN].end
+        for _ in range(3):
+            workload.segment()
+        workload.delete_records(start)
+        workload.settle()
+    assert_healthy(workload)
+    for node in fleet.ids:
+        lines = (fleet.folder / f"log-{node}").read_text().replace(str(fleet.folder), "").splitlines()
+        alarms = [line for line in lines if ("WARN" in line or "ERROR" in line) and "damage" in line]
+        assert not alarms, f"an older binary's files count as damage: {alarms[0]}"
+        assert not any(fleet.data(node).glob("*-aside")), "records were set aside after the rollback"
+
+
+# Each story's number of nodes, and its steps.
+STORIES: dict[str, tuple[int, Callable[[Fleet], None]]] = {
+    "story:scrub-on-demand": (3, scrub_on_demand),
+    "story:scrub-in-background": (3, scrub_in_background),
+    "story:give-up-single": (1, give_up),
+    "story:give-up-replicated": (3, give_up),
+    "story:repair-from-bucket": (1, repair_from_bucket),
+    "story:rollback": (3, rollback),
+    "story:rollback-single": (1, rollback),
+}
