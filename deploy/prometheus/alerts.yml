@@ -216,6 +216,14 @@ groups:
           description: The newest restore point is older than klamm.backup.max.loss.ms allows.
           action: Fix the cause that klamm backup status gives. A large first backup raises this alert until it is complete.
           runbook: docs/guide/backup.md#watching-the-possible-loss
+      - alert: KlammBucketConflict
+        expr: max(klamm_bucket_conflict) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The bucket has a second writer
+          description: A clone or a rolled-back copy of the cluster has used the bucket, so deletions there have stopped. At the value 2, uploads and backups have stopped too.
+          action: Stop all copies of the cluster but one. Then run klamm bucket reclaim if that one still reports the problem.
+          runbook: docs/guide/runbooks.md#a-second-writer-in-the-bucket
       - alert: KlammBackupDamaged
         expr: max(klamm_backup_damaged_objects) > 0
         labels: {severity: critical}

@@ -702,6 +702,21 @@ tests:
               description: A connection limit or quota is reached. The node's log names a limit.
               action: Find the client that leaks connections, or raise that limit or the open file limit.
               runbook: docs/guide/security.md#connection-limits
+  - name: the bucket gets a second writer
+    interval: 1m
+    input_series:
+      - {series: 'klamm_bucket_conflict{instance="a"}', values: '0 0 1 2'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: KlammBucketConflict}
+      - eval_time: 2m
+        alertname: KlammBucketConflict
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: The bucket has a second writer
+              description: A clone or a rolled-back copy of the cluster has used the bucket, so deletions there have stopped. At the value 2, uploads and backups have stopped too.
+              action: Stop all copies of the cluster but one. Then run klamm bucket reclaim if that one still reports the problem.
+              runbook: docs/guide/runbooks.md#a-second-writer-in-the-bucket
   - name: a verification finds damage
     interval: 1m
     input_series:

@@ -68,6 +68,25 @@ def test_every_kind_of_object_is_repaired(node, start, bucket, tmp_path, harm):
     }
 
 
+@pytest.mark.parametrize("harm", [pytest.param(os.unlink, marks=pytest.mark.quick), flip], ids=["delete", "flip"])
+def test_the_points_that_need_a_lost_pack_are_marked(node, bucket, harm):
+    create(node, "orders", settings={})
+    back_up(node)
+    rounds = []
+    for number in range(3):
+        write(node, "orders", [number])
+        rounds.append(node.json("backup now")["round"])
+    [pack] = bucket.glob(f"*/cluster/packs/{rounds[1]:020}-*.pack")
+    content = pack.read_bytes()
+    harm(pack)
+    assert "broken 2 restore points" in node.run("backup verify")
+    assert sorted(node.json("backup verify")["broken_points"]) == rounds[1:]
+    marked = [int(line.split()[0]) for line in node.run("backup list").splitlines() if "broken" in line]
+    assert sorted(marked) == rounds[1:]
+    pack.write_bytes(content)
+    assert node.json("backup verify")["broken_points"] == []
+
+
 def test_damage_that_the_disks_cannot_repair_is_reported(node, bucket):
     create(node, "orders")
     write(node, "orders", range(3000))

@@ -84,7 +84,7 @@ fn of_bucket(command: &bucket::Command) -> Access {
     use bucket::Command as C;
     match command {
         C::Check(_) => Local,
-        C::Attach(_) | C::TakeOver(_) | C::Relocate(_) | C::Reset { .. } => Changes,
+        C::Attach(_) | C::TakeOver(_) | C::Relocate(_) | C::Reclaim { .. } | C::Reset { .. } => Changes,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use klamm_client::admin::{Admin, BackupStatus, NewestRestorePoint};
+use klamm_client::admin::{Admin, BackupStatus, NewestRestorePoint, RestorePoint};
 use klamm_types::counted;
 use serde_json::{Value, json};
 
@@ -20,10 +20,10 @@ const OFF: &str = "Backups are off. The cluster setting klamm.backup.max.loss.ms
 
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// Show how much a restore would lose now. Exits with 5 if that exceeds klamm.backup.max.loss.ms, or if the backup
-    /// has damage that cannot be repaired.
+    /// Show how much a restore would lose now. Exits with 5 if that exceeds klamm.backup.max.loss.ms, if the backup
+    /// has damage that cannot be repaired, or if the bucket has a second writer.
     Status,
-    /// List the restore points in the bucket, newest first.
+    /// List the restore points in the bucket, newest first, and mark the broken and the disputed ones.
     List {
         /// List at most this many.
         #[arg(long, value_name = "COUNT", default_value_t = 20, conflicts_with = "all")]
@@ -34,7 +34,8 @@ pub enum Command {
     },
     /// Take a restore point, and wait until it is in the bucket.
     Now,
-    /// Read the newest restore point back now, and repair it. Exits with 5 if damage remains.
+    /// Read the newest restore point back now, repair it, and name the older points that are broken. Exits with 5 if
+    /// the newest point stays damaged.
     Verify,
     /// Restore one topic from this cluster's backup, while the cluster runs.
     Restore(Box<RestoreTopic>),
@@ -73,6 +74,7 @@ async fn status(common: &Common, admin: &Admin) -> Result<(), Failure> {
         "generation": status.generation,
         "verified_at_ms": status.verified_at.map(|at| at.0),
         "damage": status.damage,
+        "conflict": status.conflict,
         "inherited": inherited.collect::<Value>(),
     });
     output::print(common.output, &value, |_| {
@@ -89,6 +91,9 @@ async fn status(common: &Common, admin: &Admin) -> Result<(), Failure> {
 }
 
 fn check_intact(status: &BackupStatus) -> Result<(), Failure> {
+    if let Some(conflict) = &status.conflict {
+        return Err(Failure::check(conflict.clone()));
+    }
     if status.damage.is_empty() || status.max_loss.is_none() {
         return Ok(());
     }
@@ -191,10 +196,24 @@ fn point_json(point: &NewestRestorePoint) -> Value {
 
 async fn list(common: &Common, admin: &Admin, count: usize) -> Result<(), Failure> {
     let points = admin.list_restore_points().await?;
-    let (mut values, mut table) = (Vec::new(), Table::new(&["ROUND", "TIME"]));
+    let has_flaws = points.iter().take(count).any(|point| flaw(point).is_some());
+    let mut table = Table::new(if has_flaws {
+        &["ROUND", "TIME", "STATE"]
+    } else {
+        &["ROUND", "TIME"]
+    });
+    let mut values = Vec::new();
     for point in points.iter().take(count) {
-        values.push(json!({"round": point.round, "time_ms": point.time.0, "until_ms": point.until.0}));
-        table.row(vec![point.round.to_string(), point.time.utc()]);
+        values.push(json!({
+            "round": point.round,
+            "time_ms": point.time.0,
+            "until_ms": point.until.0,
+            "broken": point.is_broken,
+            "disputed": point.is_disputed,
+        }));
+        let mut row = vec![point.round.to_string(), point.time.utc()];
+        row.extend(has_flaws.then(|| flaw(point).unwrap_or("-").to_owned()));
+        table.row(row);
     }
     output::print(common.output, &values, |_| table.to_string())?;
     if let Some(oldest) = points.last().filter(|_| points.len() > count) {
@@ -202,6 +221,24 @@ async fn list(common: &Common, admin: &Admin, count: usize) -> Result<(), Failur
         output::note(format_args!("--all also lists {older}, back to {time}"));
     }
     Ok(())
+}
+
+fn flaw(point: &RestorePoint) -> Option<&'static str> {
+    point
+        .is_broken
+        .then_some("broken")
+        .or(point.is_disputed.then_some("disputed"))
+}
+
+/// `rounds` are newest first.
+fn broken_text(rounds: &[u64]) -> String {
+    let Some(newest) = rounds.first() else {
+        return String::new();
+    };
+    format!(
+        "\nwarning: lost objects have broken {}, up to point {newest}; `klamm backup list --all` marks each one",
+        counted(rounds.len(), "restore point")
+    )
 }
 
 async fn take_point(common: &Common, admin: &Admin) -> Result<NewestRestorePoint, Failure> {
@@ -229,13 +266,17 @@ async fn verify(common: &Common, admin: &Admin) -> Result<(), Failure> {
         (status.verified_requests >= request).then(|| status.clone())
     })
     .await?;
-    let value = json!({"verified_at_ms": status.verified_at.map(|at| at.0), "damage": status.damage});
+    let points = admin.list_restore_points().await?;
+    let broken = Vec::from_iter(points.iter().filter(|point| point.is_broken).map(|point| point.round));
+    let value =
+        json!({"verified_at_ms": status.verified_at.map(|at| at.0), "damage": status.damage, "broken_points": broken});
     output::print(common.output, &value, |_| {
-        if status.damage.is_empty() {
+        let newest = if status.damage.is_empty() {
             "every object of the newest restore point is intact".to_owned()
         } else {
             status.damage.join("\n")
-        }
+        };
+        newest + &broken_text(&broken)
     })?;
     check_intact(&status)
 }
@@ -268,6 +309,9 @@ async fn poll<T>(
         }
         if status.max_loss.is_none() {
             return Err(Failure::refused(OFF));
+        }
+        if let Some(conflict) = status.conflict.as_ref().filter(|_| status.is_stale) {
+            return Err(Failure::check(conflict.clone()));
         }
         if let Some(line) = progress(&status).filter(|line| shown.as_ref() != Some(line)) {
             output::note(&line);

@@ -14,6 +14,8 @@ const REQUEST_VERIFICATION: i8 = 4;
 const FIND_UNOWNED: i8 = 5;
 const CHECK_LOST: i8 = 6;
 const RESET: i8 = 7;
+const CHECK_RECLAIM: i8 = 8;
+const RECLAIM: i8 = 9;
 
 /// The state of a cluster's backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,6 +49,10 @@ pub struct BackupStatus {
     pub damage: Vec<String>,
     /// Also set while backups are off.
     pub inherited: Vec<InheritedTopic>,
+    /// Describes the bucket's second writer, and how to go on. Also set while backups are off.
+    pub conflict: Option<String>,
+    /// This cluster is the outdated side of the conflict, and does not write to the bucket.
+    pub is_stale: bool,
 }
 
 /// A topic that loses records if another cluster deletes its own objects.
@@ -87,6 +93,10 @@ pub struct RestorePoint {
     pub time: Timestamp,
     /// The point has nothing that was written after this time.
     pub until: Timestamp,
+    /// The cluster has found that the point lacks an object.
+    pub is_broken: bool,
+    /// The point may belong to the history of a second writer.
+    pub is_disputed: bool,
 }
 
 impl BackupStatus {
@@ -163,6 +173,24 @@ impl Admin {
         self.manage_backups("resetting the bucket", CHECK_LOST, |_| ()).await
     }
 
+    /// Ends a [conflict](BackupStatus::conflict): this cluster continues its own history in a new generation, and the
+    /// other writer's history is abandoned. Needs the permission Alter on the cluster.
+    ///
+    /// # Errors
+    /// There is no conflict, the other writer may still be running, or the bucket cannot be reached.
+    pub async fn reclaim_bucket(&self) -> Result<(), AdminError> {
+        self.manage_backups("reclaiming the bucket", RECLAIM, |_| ()).await
+    }
+
+    /// Checks [`Admin::reclaim_bucket`], and changes nothing.
+    ///
+    /// # Errors
+    /// As [`Admin::reclaim_bucket`].
+    pub async fn check_bucket_reclaim(&self) -> Result<(), AdminError> {
+        self.manage_backups("reclaiming the bucket", CHECK_RECLAIM, |_| ())
+            .await
+    }
+
     async fn manage_backups<T>(
         &self,
         what: &str,
@@ -211,6 +239,8 @@ fn status(response: &ManageBackupsResponse<'_>) -> BackupStatus {
         verified_requests: unsigned(response.verified_requests),
         damage: owned(&response.damage),
         inherited: inherited.collect(),
+        conflict: text(response.conflict),
+        is_stale: response.stale,
     }
 }
 
@@ -223,6 +253,8 @@ fn points(response: &ManageBackupsResponse<'_>) -> Vec<RestorePoint> {
         round: unsigned(point.round),
         time: Timestamp(point.time_ms),
         until: Timestamp(point.until_ms),
+        is_broken: point.broken,
+        is_disputed: point.disputed,
     });
     points.collect()
 }

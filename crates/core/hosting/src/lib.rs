@@ -13,6 +13,7 @@ pub mod syncs;
 mod throttles;
 pub mod tier;
 mod view;
+pub mod writers;
 
 pub use convergence::Convergence;
 pub use directories::{RenameOutcome, directory_name, is_directory_stem};

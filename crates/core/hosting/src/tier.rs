@@ -115,7 +115,7 @@ pub fn policy(image: &Image, partition: TopicPartition) -> Option<Policy> {
             .filter_map(|origin| Uuid::from_slice(&origin.generation))
             .collect(),
         awaits_purge: image.tier_purge(partition.topic).is_some(),
-        holds_deletions: image.has_recovery_hold(),
+        holds_deletions: image.has_recovery_hold() || image.bucket_conflict().is_some(),
     })
 }
 

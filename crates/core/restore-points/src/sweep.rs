@@ -130,9 +130,9 @@ impl Retention {
 }
 
 impl Sweep {
-    /// `None` without a complete point.
+    /// `None` without a complete point, and while the bucket has a second writer.
     pub fn new(image: &Image, now: Timestamp) -> Option<Sweep> {
-        let own = image.generation()?;
+        let own = image.generation().filter(|_| image.bucket_conflict().is_none())?;
         let newest = PointName::parse(&image.backup().newest.as_ref()?.key)?;
         let links = image.mirror_links().filter(|link| !link.closed);
         let read = Vec::from_iter(links.filter_map(|link| {

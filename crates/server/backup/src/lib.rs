@@ -3,6 +3,7 @@
 //! One broker, the *backup broker*, takes the restore points (`rounds`), deletes the expired ones (`sweep`), and reads
 //! the newest one back (`verify`). Every broker answers its steps and uploads the partitions that it leads (`leader`).
 
+mod audit;
 mod failure;
 mod leader;
 mod messages;

@@ -61,7 +61,10 @@ async fn sweep(port: &BackupPort) -> Result<Swept, Failure> {
         match request {
             Request::Survey(key) => sweep.surveyed(survey::needs(store, &key).await?),
             Request::List { folder, after } => sweep.listed(store.list(Address::own(folder), after).await?),
-            Request::Delete(keys) => store.bucket().delete(keys).await?,
+            Request::Delete(keys) => {
+                port.tier().deletable().await?;
+                store.bucket().delete(keys).await?;
+            }
         }
     }
     Ok(sweep.finish())
@@ -76,7 +79,18 @@ async fn report(port: &BackupPort, swept: Swept, repairs: &Repairs) {
              Check the bucket's lifecycle rules"
         );
     }
-    repairs.send_modify(|damage| damage.add(swept.damage));
+    repairs.send_modify(|damage| damage.add(swept.damage.clone()));
+    if swept.damage.is_urgent() {
+        // A round in progress may still name the lost objects.
+        let _ = timeout(
+            FIRST_WAIT_MAX,
+            repairs.subscribe().wait_for(|damage| !damage.is_urgent()),
+        )
+        .await;
+        if let Err(error) = crate::audit::run(port, &swept.damage).await {
+            tracing::warn!(%error, "the search for broken restore points has failed; run `klamm backup verify`");
+        }
+    }
     let image = port.image();
     if let Some(round) = swept
         .oldest_round

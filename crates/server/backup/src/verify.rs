@@ -11,6 +11,7 @@ use klamm_broker::tier::{BucketObjects, RateLimit};
 use klamm_metadata_records::requests::update_backup_request::Update;
 use klamm_proto::peer::v1::BackupRepair;
 use klamm_proto::peer::v1::backup_request::Step;
+use klamm_restore_points::damage::Damage;
 use klamm_restore_points::restore::log::SourceLog;
 use klamm_restore_points::survey::catalog::View;
 use klamm_restore_points::survey::{self, Copies, Depth, logs};
@@ -39,6 +40,8 @@ struct Verifier<'a> {
     pass: Pass,
     reported_at: Instant,
     point: Option<Arc<Point>>,
+    /// The data objects that this pass has found lost, which older points may need too.
+    lost: Damage,
 }
 
 /// Never returns.
@@ -54,6 +57,7 @@ pub(crate) async fn run(port: &BackupPort, repairs: &Repairs) {
             pass: Pass::begin(&port.image(), port.now().time),
             reported_at: Instant::now(),
             point: None,
+            lost: Damage::default(),
         };
         // The pass keeps its position, so a failure repeats only one object.
         while let Err(error) = verifier.verify().await {
@@ -87,7 +91,7 @@ async fn until_due(port: &BackupPort, began: Instant) {
 
 impl Verifier<'_> {
     async fn verify(&mut self) -> Result<(), Failure> {
-        self.port.tier().ready().await?;
+        self.port.tier().writable().await?;
         loop {
             if self.pass.is_outdated(&self.port.image()) {
                 return Ok(());
@@ -103,6 +107,7 @@ impl Verifier<'_> {
             self.replace_point(&problem);
         }
         let _ = self.repairs.subscribe().wait_for(|damage| !damage.is_urgent()).await;
+        crate::audit::run(self.port, &self.lost).await?;
         update(self.port, Update::Verification(self.pass.clone().finish())).await
     }
 
@@ -133,6 +138,11 @@ impl Verifier<'_> {
         for (number, object) in log.objects.iter().enumerate() {
             self.pay(object.size).await;
             if let Err(problem) = found(survey::check_object(&self.store, object, Depth::Checksums).await)? {
+                self.lost
+                    .lost
+                    .entry(key)
+                    .or_default()
+                    .extend(keys::id_of(&object.address.key));
                 // The object may have expired, or may have been merged, since this point was the newest.
                 let newest = self.newest().await?;
                 if newest.entry(key) == point.entry(key)

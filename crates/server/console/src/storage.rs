@@ -110,6 +110,7 @@ async fn backups(Extension(client): Extension<Client>) -> Result<Json<Value>, Re
         "generation": status.generation,
         "verifiedAt": status.verified_at.map(|at| at.0),
         "damage": status.damage,
+        "conflict": status.conflict,
         "inheritedBytes": status.inherited.iter().map(|topic| topic.bytes).sum::<u64>().to_string(),
     })))
 }
@@ -119,7 +120,7 @@ async fn points(Extension(client): Extension<Client>) -> Result<Json<Value>, Ref
     let rows = points
         .iter()
         .take(POINTS_MAX)
-        .map(|point| json!({"number": point.round.to_string(), "at": point.time.0}));
+        .map(|point| json!({"number": point.round.to_string(), "at": point.time.0, "isBroken": point.is_broken, "isDisputed": point.is_disputed}));
     Ok(Json(json!({"points": rows.collect::<Value>(), "total": points.len()})))
 }
 

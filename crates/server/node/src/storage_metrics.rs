@@ -38,6 +38,8 @@ klamm_broker::definitions! {
     UNVERIFIED = "backup_unverified_seconds": Gauge, "seconds", [];
     /// Damaged or missing objects that a verification could not repair, up to 20; `klamm backup status` lists them.
     DAMAGED = "backup_damaged_objects": Gauge, "objects", [];
+    /// 1 while the bucket has a second writer, so that this cluster deletes nothing there; 2 if it does not write either.
+    CONFLICT = "bucket_conflict": Gauge, "", [];
     /// The size of the objects that this cluster still reads from another cluster's folder.
     INHERITED = "tier_inherited_bytes": Gauge, "bytes", [];
 }
@@ -51,6 +53,10 @@ pub(super) fn of_cluster(image: &Image) -> Vec<Family> {
     let now = Timestamp::from(SystemTime::now());
     let mut families = vec![gauge(&OFFLINE_REPLICAS, offline_replicas(image) as f64)];
     if image.generation().is_some() {
+        let conflict = image
+            .bucket_conflict()
+            .map_or(0.0, |conflict| 1.0 + f64::from(conflict.is_stale));
+        families.push(gauge(&CONFLICT, conflict));
         families.push(gauge(
             &INHERITED,
             image.inherited_bytes().fold(0.0, |sum, (_, bytes)| sum + bytes as f64),

@@ -113,11 +113,12 @@ const LATE_SEEDS: [(Bug, u64); 11] = [
     (Bug::TrustSourceLog, 52),
 ];
 /// Only the lives of several clusters expose these bugs.
-const LIVES: [Bug; 4] = [
+const LIVES: [Bug; 5] = [
     Bug::KeepInheritedObjects,
     Bug::TakeOverRunningCluster,
     Bug::SweepWholeOrigin,
     Bug::OrderPointsByTime,
+    Bug::IgnoreSecondWriter,
 ];
 const THREADS: usize = 2;
 

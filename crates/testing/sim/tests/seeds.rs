@@ -197,6 +197,11 @@ fn clusters_that_share_a_bucket_keep_their_promises() {
         "takes over",
         "recovers its quorum",
         "repairs",
+        "commits",
+        "compacts",
+        "stops writing",
+        "reclaims the bucket",
+        "has a point compared",
     ] {
         assert!(events.contains(event), "no cluster {event}");
     }

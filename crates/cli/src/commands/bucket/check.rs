@@ -105,12 +105,16 @@ pub async fn run(common: &Common, args: Args) -> Result<(), Failure> {
     };
     let mut results = Vec::new();
     let roots = checker.roots().await?;
+    let lineages = Lineage::all(&roots);
+    let before = checker.writers(&lineages).await?;
     for prefix in checker.partitions(&roots).await? {
         results.extend(checker.partition(prefix).await?);
     }
     results.extend(missing_partitions(&results));
-    for lineage in Lineage::all(&roots) {
-        results.extend(checker.backup(&lineage).await?);
+    let writers = checker.writers(&lineages).await?;
+    checker.compare_ends(&before, &writers, &mut results).await?;
+    for lineage in &lineages {
+        results.extend(checker.backup(lineage).await?);
     }
     if let Some(topic) = checker.args.topic.as_ref().filter(|_| results.is_empty()) {
         return Err(Failure::check(format!(
@@ -126,6 +130,12 @@ pub async fn run(common: &Common, args: Args) -> Result<(), Failure> {
     }
     results.sort_by_cached_key(|one| (one.point, one.topic.clone(), one.partition));
     output::print(common.output, &results, |results| text(results))?;
+    if let Some(generation) = writers.conflicts.first() {
+        return Err(Failure::check(format!(
+            "generation {generation} has a second writer, so these results may describe an abandoned history; stop all copies \
+             of the cluster but one, and run `klamm bucket reclaim` if `klamm doctor` asks for it there"
+        )));
+    }
     match results.iter().filter(|result| !result.problems.is_empty()).count() {
         0 => Ok(()),
         count => Err(Failure::check(format!(
@@ -151,6 +161,7 @@ fn missing_partitions(results: &[Checked]) -> Vec<Checked> {
         missing.extend(numbers.take(MISSING_PARTITIONS_MAX).map(|partition| Checked {
             generation: known.generation.clone(),
             topic: known.topic.clone(),
+            topic_id: known.topic_id,
             partition,
             problems: vec!["the partition has no manifest".to_owned()],
             ..Checked::default()

@@ -26,6 +26,8 @@ use crate::runtime::stop_signals;
 
 /// The name of the mirror that does the work.
 const NAME: &str = "restore";
+const RETENTION_NOTE: &str = "retention counts from the records' timestamps; to keep expired records after the restore, first \
+                              run `klamm config alter --cluster klamm.recovery.hold=true`";
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
@@ -73,6 +75,7 @@ impl Restore {
         };
         if self.preview.is_dry_run() || earlier.is_none() {
             let losses = self.survey(common, &bucket_client.admin(), &mirror).await?;
+            output::note(RETENTION_NOTE);
             if self.preview.is_dry_run() {
                 output::print(common.output, &losses.json(), |_| losses.text())?;
                 note_dry_run();

@@ -1,12 +1,14 @@
 //! `klamm backup restore`: restores one topic into a cluster that is in use. A temporary mirror does the work.
 
 use klamm_client::ErrorCode;
-use klamm_client::admin::{Admin, NewMirror, PlanRate};
+use klamm_client::admin::{Admin, ConfigResource, NewMirror, PlanRate};
+use klamm_metadata::config::check_topic_setting;
 
 use super::bucket::{PointChoice, describe, long_timeout_client};
 use super::restore::{Consent, in_terms_of_restore, outcome};
 use super::{json, limit, print, text};
 use crate::Common;
+use crate::commands::settings_args::Settings;
 use crate::commands::topic_args::TopicArg;
 use crate::confirm::{Preview, note_dry_run};
 use crate::failure::Failure;
@@ -20,6 +22,8 @@ const NAME_CHARS_MAX: usize = 249;
 pub struct RestoreTopic {
     #[command(flatten)]
     name: TopicArg,
+    #[command(flatten)]
+    settings: Settings,
     /// Restore the topic under another name.
     #[arg(long = "as", value_name = "NAME")]
     new_name: Option<String>,
@@ -45,6 +49,9 @@ impl RestoreTopic {
     }
 
     async fn restore(&self, common: &Common, admin: &Admin) -> Result<(), Failure> {
+        for (name, value) in self.settings.pairs() {
+            check_topic_setting(&name, &value).map_err(|error| Failure::usage(error.to_string()))?;
+        }
         let url = admin.backup_status().await?.bucket_url;
         let mirror = self
             .mirror(&url.ok_or_else(|| Failure::refused("this cluster has no bucket, or its brokers are too old"))?)?;
@@ -80,11 +87,32 @@ impl RestoreTopic {
         bucket_client.admin().create_mirror(&mirror).await?;
         let finished = self.consent.follow(common, admin, name).await?;
         print(common, &finished, outcome)?;
+        self.apply_settings(admin).await?;
         Ok(admin.delete_mirror(name).await?)
     }
 
+    /// The copy has no retention until now. After a refusal, the mirror remains, so the command can be repeated.
+    async fn apply_settings(&self, admin: &Admin) -> Result<(), Failure> {
+        let pairs = Vec::from_iter(
+            self.settings
+                .pairs()
+                .iter()
+                .map(|(name, value)| format!("{name}={value}")),
+        );
+        if !pairs.is_empty() {
+            let topic = ConfigResource::Topic(self.new_name().to_owned());
+            admin.alter_configs(&topic, &self.settings.changes(Vec::new())).await?;
+            output::note(format_args!("{} now has {}", self.new_name(), pairs.join(" ")));
+        }
+        Ok(())
+    }
+
+    fn new_name(&self) -> &str {
+        self.new_name.as_deref().unwrap_or(self.name.as_str())
+    }
+
     fn mirror(&self, url: &str) -> Result<NewMirror, Failure> {
-        let new_name = self.new_name.as_deref().unwrap_or(self.name.as_str());
+        let new_name = self.new_name();
         klamm_types::validate_topic_name(new_name).map_err(|error| Failure::usage(error.to_string()))?;
         let mut options = self.consent.options();
         self.point.apply(&mut options);

@@ -17,9 +17,14 @@ impl Survey<'_> {
             requests.push(async move { (id, self.ask(self.admin.describe_disks_of(id, no_partitions)).await) });
         }
         let (disks, backups) = join(join_all(requests), self.ask(self.admin.backup_status())).await;
-        let findings = backups
-            .iter()
-            .flat_map(|status| [of_backups(status), of_damage(status), of_inherited(status)]);
+        let findings = backups.iter().flat_map(|status| {
+            [
+                of_conflict(status),
+                of_backups(status),
+                of_damage(status),
+                of_inherited(status),
+            ]
+        });
         let mut problems = Vec::from_iter(findings.flatten());
         for (broker, disks) in disks {
             problems.extend(disks.iter().flatten().filter_map(|disk| of_disk(broker, disk)));
@@ -39,6 +44,17 @@ fn of_disk(broker: NodeId, disk: &Disk) -> Option<Problem> {
             "repair or mount the disk and restart the broker, or rebuild its replicas on other disks with `klamm \
              cluster drain {broker} {path} --execute` and then remove the path from its settings"
         ),
+    })
+}
+
+fn of_conflict(status: &BackupStatus) -> Option<Problem> {
+    Some(Problem {
+        area: ProblemArea::Backup,
+        name: None,
+        severity: Severity::Critical,
+        text: status.conflict.clone()?,
+        advice: "follow the runbook \"A second writer in the bucket\"; `klamm bucket reclaim --dry-run` shows whether the other \
+                 writer has stopped".to_owned(),
     })
 }
 

@@ -1,13 +1,14 @@
 //! The state of backups. One broker takes restore points in numbered rounds, and only the latest round may commit one.
 
 use klamm_metadata_records::metadata::metadata_record::Record;
-use klamm_metadata_records::metadata::{BackupState, BackupVerification, NoOp};
+use klamm_metadata_records::metadata::{BackupState, BackupVerification, BrokenPoints, NoOp};
 use klamm_metadata_records::requests::update_backup_request::Update;
 use klamm_metadata_records::requests::{UpdateBackupReply, UpdateBackupRequest};
 use klamm_types::ErrorCode;
 
 use super::overlay::{Overlay, Refusal, error_fields, truncated};
 use super::tiers::{KEY_BYTES_MAX, begin_on_empty_bucket};
+use super::writers;
 use crate::config::BACKUP_MAX_LOSS;
 use crate::feature::VERIFIED_BACKUPS_LEVEL;
 
@@ -16,8 +17,17 @@ const PROBLEM_BYTES_MAX: usize = 1000;
 pub const DAMAGE_LINES_MAX: usize = 20;
 
 pub(super) fn update_backup(overlay: &mut Overlay, request: &UpdateBackupRequest) -> UpdateBackupReply {
-    let (error_code, error_message) = error_fields(&update(overlay, request));
+    let outcome = match &request.update {
+        Some(Update::Findings(found)) => writers::inspect(overlay, found),
+        Some(Update::Reclaim(reclaim)) => {
+            writers::reclaim(overlay, reclaim);
+            Ok(())
+        }
+        _ => update(overlay, request),
+    };
+    let (error_code, error_message) = error_fields(&outcome);
     UpdateBackupReply {
+        writers: overlay.image().backup().writers.clone(),
         error_code,
         error_message,
         requests: match request.update {
@@ -84,12 +94,21 @@ fn update(overlay: &mut Overlay, request: &UpdateBackupRequest) -> Result<(), Re
         Some(Update::RequestVerification(_)) => {
             state.verification_requests = state.verification_requests.saturating_add(1);
         }
-        Some(Update::ResetGeneration(_)) | None => {
+        Some(Update::Audit(audit)) => state.broken = bounded_runs(&audit.broken),
+        Some(Update::ResetGeneration(_) | Update::Findings(_) | Update::Reclaim(_)) | None => {
             return Err(Refusal::new(ErrorCode::InvalidRequest, "the update is unknown"));
         }
     }
     store(overlay, state);
     Ok(())
+}
+
+fn bounded_runs(runs: &[BrokenPoints]) -> Vec<BrokenPoints> {
+    let bounded = runs.iter().take(DAMAGE_LINES_MAX).map(|run| BrokenPoints {
+        problem: truncated(&run.problem, PROBLEM_BYTES_MAX),
+        ..run.clone()
+    });
+    bounded.collect()
 }
 
 fn bounded(mut verification: BackupVerification) -> BackupVerification {
@@ -127,6 +146,7 @@ pub(super) fn forget_after_recovery(overlay: &mut Overlay) {
             round: old.round.saturating_add(1),
             broker: -1,
             requests: old.requests,
+            broken: old.broken.clone(),
             verification_requests: old.verification_requests,
             ..BackupState::default()
         };
@@ -135,7 +155,7 @@ pub(super) fn forget_after_recovery(overlay: &mut Overlay) {
     }
 }
 
-fn store(overlay: &mut Overlay, state: BackupState) {
+pub(super) fn store(overlay: &mut Overlay, state: BackupState) {
     if *overlay.image().backup() != state {
         overlay.write(Record::BackupState(state));
     }

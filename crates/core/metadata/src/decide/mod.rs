@@ -33,6 +33,7 @@ mod targets;
 pub(crate) mod tests;
 mod tiers;
 mod topics;
+mod writers;
 
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
@@ -47,6 +48,7 @@ pub(crate) use overlay::mix;
 pub use recover::recover_quorum;
 pub use registration::Claim;
 pub use targets::raise_replication;
+pub use writers::{explain_conflict, is_issued};
 
 /// Decides one request. The records go to the overlay; the reply is valid once they are applied.
 pub fn decide(overlay: &mut Overlay, request: &Request, claim: Claim) -> Reply {

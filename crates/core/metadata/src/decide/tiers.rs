@@ -24,6 +24,8 @@ pub(super) const KEY_BYTES_MAX: usize = 1024;
 /// Beyond this number of waiting purges, the objects of further topics stay in the bucket.
 const PURGES_MAX: usize = 100_000;
 const ANCESTORS_MAX: usize = 64;
+/// Lifts the leader epochs above those of a second writer, because a rebuilt manifest prefers higher epochs.
+const EPOCHS_SKIPPED: i32 = 10_000;
 
 /// Gives the cluster a generation once the first broker has a bucket.
 pub(super) fn ensure_generation(overlay: &mut Overlay) {
@@ -53,6 +55,46 @@ pub(super) fn begin_after_recovery(overlay: &mut Overlay) {
     let tiered = image.tiered_topics().filter_map(|name| image.topic_ids().get(name));
     for topic in tiered.copied().collect::<Vec<_>>() {
         require_adoption(overlay, topic);
+    }
+}
+
+/// Unlike a recovery, this adopts nothing: the later manifests list another history's records.
+pub(super) fn begin_after_conflict(overlay: &mut Overlay) {
+    let Some(old) = overlay.image().generation().cloned() else {
+        return;
+    };
+    begin_generation(
+        overlay,
+        old.lineage().into_iter().take(ANCESTORS_MAX).collect(),
+        old.claim,
+    );
+    let image = overlay.image();
+    let generation = image.generation().map_or(old.id, |new| new.id);
+    let tiered = image.tiered_topics().filter_map(|name| image.topic_ids().get(name));
+    for key in Vec::from_iter(tiered.flat_map(|&topic| partitions_of(image, topic))) {
+        if let Some(pointer) = overlay
+            .image()
+            .tier_pointer(key)
+            .filter(|pointer| pointer.generation == old.id)
+        {
+            let kept = TierPointer {
+                generation,
+                ..TierPointer::clone(pointer)
+            };
+            overlay.write(tier_record(key, &kept));
+        }
+        let epoch = overlay
+            .image()
+            .partition(key.topic, key.partition)
+            .map_or(0, |state| state.leader_epoch.0);
+        overlay.change(
+            key,
+            Why::new(Cause::EpochFloor, "the cluster reclaimed its bucket"),
+            |draft| {
+                draft.new_epoch = true;
+                draft.epoch_floor = LeaderEpoch(epoch.saturating_add(EPOCHS_SKIPPED).min(LEADER_EPOCH_MAX));
+            },
+        );
     }
 }
 

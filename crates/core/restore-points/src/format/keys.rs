@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+pub use klamm_tiering::keys::points_prefix as points;
 use klamm_tiering::keys::{cluster_prefix, random_of};
 use klamm_types::{Timestamp, TopicPartition, Uuid};
 
@@ -34,11 +35,6 @@ pub struct PointName {
     pub until: Timestamp,
     /// Some partition could not be backed up, and has kept its entry from an earlier point. Only the others are consistent.
     pub is_partial: bool,
-}
-
-/// The folder of a generation's points.
-pub fn points(generation: Uuid) -> String {
-    cluster_prefix(generation) + "points/"
 }
 
 pub fn metadata_folder(generation: Uuid) -> String {

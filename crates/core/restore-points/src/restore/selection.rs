@@ -54,8 +54,48 @@ pub fn select<'a>(image: &Image, link: &Link, catalog: &'a Catalog) -> (Vec<&'a 
 
 pub fn shape(image: &Image, link: &Link, topic: &SourceTopic) -> Shape {
     if link.restores() {
-        topic.restored(image)
+        let mut shape = topic.restored(image);
+        hold_retention(link, topic, &mut shape);
+        shape
     } else {
         topic.attached(image)
+    }
+}
+
+/// Retention counts from the records' timestamps, so the old limits would delete what the restore has brought back.
+/// A single topic therefore loses its limits. The topics of a cluster go back into service, and keep theirs unless at
+/// least half of the retention has passed since the point.
+fn hold_retention(link: &Link, topic: &SourceTopic, shape: &mut Shape) {
+    let value = |name: &str| {
+        topic
+            .settings
+            .iter()
+            .find(|setting| setting.name == name)
+            .map(|setting| setting.value.as_str())
+    };
+    if !topic.has_records || value("cleanup.policy").is_some_and(|policy| !policy.contains("delete")) {
+        return;
+    }
+    let age_ms = link
+        .bucket
+        .as_ref()
+        .map_or(0, |bucket| link.created_at_ms.saturating_sub(bucket.point_time_ms));
+    let mut lifted = Vec::new();
+    for name in ["retention.ms", "retention.bytes"] {
+        let limit = value(name).and_then(|text| text.parse::<i64>().ok()).unwrap_or(-1);
+        if limit >= 0 && (link.restored_topic().is_some() || (name == "retention.ms" && age_ms >= limit / 2)) {
+            shape.settings.insert(name.to_owned(), "-1".to_owned());
+            lifted.push(format!("{name}={limit}"));
+        }
+    }
+    if !lifted.is_empty() {
+        let (name, limits) = (&topic.listed.name, lifted.join(" "));
+        let reason = format!(
+            "the old retention could delete the restored records at once, so the restore lifts it; `klamm topic alter {name} \
+             {limits}` sets it again"
+        );
+        shape
+            .omitted
+            .push(Kind::Setting.warn(format!("retention of {name}"), reason));
     }
 }

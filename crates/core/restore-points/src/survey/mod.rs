@@ -1,7 +1,9 @@
 //! Reads backups through [`Objects`]: finds the members of packs, and falls back on spare copies.
 
+pub mod audit;
 pub mod catalog;
 pub mod clusters;
+pub mod conflicts;
 pub mod logs;
 
 use std::ops::Range;

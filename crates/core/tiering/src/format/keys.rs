@@ -55,6 +55,11 @@ pub fn cluster_prefix(generation: Uuid) -> String {
     format!("{generation}/cluster/")
 }
 
+/// The prefix of a generation's restore points. The name of a point begins with its round in 20 digits.
+pub fn points_prefix(generation: Uuid) -> String {
+    cluster_prefix(generation) + "points/"
+}
+
 /// The prefix of the objects with which brokers test their permissions.
 pub fn probe_prefix(generation: Uuid) -> String {
     format!("{generation}/probes/")

@@ -206,3 +206,19 @@ pub(super) struct OpenTransaction {
     #[prost(bool, tag = "3")]
     pub committed: bool,
 }
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Stamp {
+    #[prost(message, repeated, tag = "1")]
+    pub ends: Vec<TieredEnd>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct TieredEnd {
+    #[prost(bytes = "vec", tag = "1")]
+    pub topic_id: Vec<u8>,
+    #[prost(int32, tag = "2")]
+    pub partition: i32,
+    #[prost(int64, tag = "3")]
+    pub end: i64,
+}

@@ -4,6 +4,7 @@
 
 mod rebuild;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use klamm_types::{Offset, Timestamp, TopicPartition, Uuid};
 
 pub use crate::writer::StoreError;
-use crate::{Address, FormatError, Listing, Manifest, ObjectEntry, Page, PartitionPrefix};
+use crate::{Address, FormatError, Listing, Manifest, Mark, ObjectEntry, Page, PartitionPrefix};
 pub use rebuild::rebuild;
 
 /// The length of a full page of [`Objects::list`].
@@ -112,6 +113,15 @@ pub async fn list(store: &dyn Objects, folder: Address, mut after: Option<String
         }
     }
     Err(StoreError::Failed(format!("{folder} has more than {KEYS_MAX} objects")))
+}
+
+/// The marks of a generation's writers, with their times by the store's clock.
+pub async fn marks(store: &dyn Objects, generation: Uuid) -> Result<BTreeMap<Mark, Timestamp>, StoreError> {
+    let listed = list(store, Address::own(Mark::folder(generation)), None).await?;
+    Ok(listed
+        .iter()
+        .filter_map(|object| Some((Mark::parse(&object.key)?, object.modified)))
+        .collect())
 }
 
 pub async fn generations(store: &dyn Objects) -> Result<Vec<Uuid>, StoreError> {

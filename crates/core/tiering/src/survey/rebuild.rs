@@ -3,13 +3,14 @@
 //! The key of a data object names its offsets. The list is built backwards from the tiered end, which avoids the
 //! uploads that deposed leaders never committed: a committed object with the same end has a later leader epoch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
 use klamm_types::{EpochStarts, Offset, TopicPartition};
 
 use super::{Extent, Listed, Objects, StoreError, found, list_partition, load, manifest};
+use crate::keys::{generation_of, random_of};
 use crate::{Address, KeyName, Listing, Manifest, ObjectEntry, Page, TopicDescription};
 
 /// Far above the size of any object that a broker builds.
@@ -62,12 +63,21 @@ pub async fn rebuild(
             "a list of objects is lost, and no object ends at offset {start}"
         )));
     }
-    for candidate in chain.into_iter().rev() {
+    for mut candidate in chain.into_iter().rev() {
+        // The manifest of a second writer may have a later log start, and lacks the leader epochs below it.
+        if let Candidate::Described(entry) = &candidate
+            && entry.base.max(range.start) < rebuilt.log_start
+            && let Some(object) = listed.iter().find(|object| object.key == *entry.address.key)
+        {
+            candidate = Candidate::Unlisted(entry.base, object.clone());
+        }
         let entry = describe(store, candidate, &mut rebuilt.epochs).await?;
         rebuilt.listing.objects.push(entry);
     }
     rebuilt.log_start = range.start.max(start);
     rebuilt.end = range.end;
+    // The manifest of a second writer may have dropped more.
+    rebuilt.kept_from = rebuilt.kept_from.min(rebuilt.log_start);
     rebuilt.expiries.clear();
     rebuilt.epochs.truncate(range.end);
     rebuilt.count(None);
@@ -117,8 +127,22 @@ async fn candidates(
             );
         }
     }
+    trusted.retain(|entry| by_end.get(&entry.end).is_none_or(|other| !other.supersedes(entry)));
     by_end.extend(trusted.iter().map(described));
     Ok(by_end)
+}
+
+impl Candidate {
+    /// Whether a later generation has uploaded these offsets anew, so that `entry` may be of an abandoned history.
+    fn supersedes(&self, entry: &ObjectEntry) -> bool {
+        let key = match self {
+            Candidate::Described(own) => &*own.address.key,
+            Candidate::Unlisted(_, object) => object.key.as_str(),
+        };
+        let other = &*entry.address.key;
+        let epoch = |key| KeyName::parse(key).map(KeyName::epoch);
+        generation_of(key) != generation_of(other) && random_of(key) != random_of(other) && epoch(key) > epoch(other)
+    }
 }
 
 async fn describe(
@@ -141,10 +165,9 @@ async fn describe(
         .await?;
     let (entry, own) =
         ObjectEntry::of_bytes(address, &bytes, object.modified).map_err(StoreError::format(&object.key))?;
-    for start in own.entries() {
-        if epochs.latest() < Some(start.epoch) {
-            epochs.assign(start.epoch, start.start);
-        }
-    }
+    let starts = epochs.entries().iter().chain(own.entries());
+    *epochs = BTreeSet::from_iter(starts.map(|start| (start.epoch, start.start)))
+        .into_iter()
+        .collect();
     Ok(entry)
 }

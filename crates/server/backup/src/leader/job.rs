@@ -132,7 +132,7 @@ async fn run(port: BackupPort, indexes: Indexes, orders: Orders, progress: watch
         packs: uses_packs.then(|| Packs::new(port.tier().clone(), packer)),
         progress: &progress,
     };
-    let (stored, problem) = match port.tier().ready().await {
+    let (stored, problem) = match port.tier().writable().await {
         Ok(generation) if generation == round.generation => upload_all(&uploader, partitions).await,
         Ok(_) => (
             Vec::new(),

@@ -3,6 +3,7 @@
 mod job;
 mod packs;
 mod partition;
+mod reclaim;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +15,9 @@ use klamm_broker::tier::TierError;
 use klamm_proto::peer::v1::backup_request::Step;
 use klamm_proto::peer::v1::{BackupPartitions, BackupRepair, BackupReply, BackupRequest, BackupUploads};
 use klamm_restore_points::schedule;
-use klamm_restore_points::survey::clusters::{self, FoundPoint, Points};
+use klamm_restore_points::survey::audit::is_broken;
+use klamm_restore_points::survey::clusters::{self, Points};
+use klamm_restore_points::survey::conflicts::Disputes;
 use klamm_tiering::Listing;
 use klamm_types::{EpochStarts, ErrorCode, NodeId, TopicPartition};
 use parking_lot::Mutex;
@@ -187,14 +190,18 @@ impl Leader {
 
     /// The complete points, including those from before a quorum recovery.
     async fn list(&self) -> Result<Vec<ListedPoint>, RequestError> {
-        let lineage = self.port.image().own_generations();
-        let points = clusters::points(&self.port.tier().objects(), &lineage, Points::Complete, None).await;
+        let (store, image) = (&self.port.tier().objects(), self.port.image());
+        let lineage = image.own_generations();
+        let disputes = Disputes::load(store, &lineage, &image).await.map_err(storage_error)?;
+        let points = clusters::points(store, &lineage, Points::Complete, None).await;
         let newest = points.map_err(storage_error)?.into_iter().rev().take(LISTED_POINTS_MAX);
         Ok(newest
-            .map(|FoundPoint { name, .. }| ListedPoint {
-                round: name.round,
-                time: name.time,
-                until: name.until,
+            .map(|point| ListedPoint {
+                round: point.name.round,
+                time: point.name.time,
+                until: point.name.until,
+                is_broken: is_broken(&image.backup().broken, &point.key()),
+                is_disputed: disputes.covers(&point),
             })
             .collect())
     }
@@ -224,6 +231,14 @@ impl Backups for Leader {
 
     fn check_lost(&self) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(self.check_all_lost())
+    }
+
+    fn check_reclaim(&self) -> BoxFuture<'_, Result<(), RequestError>> {
+        Box::pin(async move { reclaim::plan(&self.port).await.map(drop) })
+    }
+
+    fn reclaim(&self) -> BoxFuture<'_, Result<(), RequestError>> {
+        Box::pin(reclaim::run(&self.port))
     }
 
     fn probe(&self) -> BoxFuture<'_, Result<(), RequestError>> {

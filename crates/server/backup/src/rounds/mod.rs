@@ -147,7 +147,7 @@ impl RoundScheduler {
     /// Returns why the new point is partial, unless its uploads only need more time.
     async fn attempt(&mut self) -> Result<Option<String>, Failure> {
         let port = self.port.clone();
-        port.tier().ready().await?;
+        port.tier().still_writable().await?;
         // This comes first, so that no commit is held while the store is down.
         let parent = self.parent().await?;
         let began = Instant::now();
@@ -162,6 +162,7 @@ impl RoundScheduler {
         let progress = progress_of(&uploads, String::new());
         let failure = add_indexes(uploads, &mut uploading).map(|failure| failure.to_string());
         let mut storing = uploading.finish(failure, self.metadata.as_ref(), rand::random())?;
+        port.tier().writable().await?;
         for (key, bytes) in storing.objects {
             port.tier().bucket().put(&key, vec![bytes]).await?;
         }

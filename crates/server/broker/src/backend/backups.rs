@@ -21,6 +21,12 @@ pub trait Backups: Send + Sync {
 
     /// Succeeds if no live broker finds the cluster's objects in its bucket. The caller checks access.
     fn check_lost(&self) -> BoxFuture<'_, Result<(), RequestError>>;
+
+    /// Succeeds if the bucket has had a second writer, which is silent now. The caller checks access.
+    fn check_reclaim(&self) -> BoxFuture<'_, Result<(), RequestError>>;
+
+    /// Makes this cluster the bucket's only writer again. The caller checks access.
+    fn reclaim(&self) -> BoxFuture<'_, Result<(), RequestError>>;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,4 +36,8 @@ pub struct ListedPoint {
     pub time: Timestamp,
     /// The point has nothing that was written after this time.
     pub until: Timestamp,
+    /// The point is known to lack an object.
+    pub is_broken: bool,
+    /// The point may belong to a second writer's history.
+    pub is_disputed: bool,
 }

@@ -69,7 +69,7 @@ pub(super) async fn beat(tier: Tier) {
             .filter(|image| image.sweep_broker() == Some(tier.0.config.node) && has_tiers(image));
         let mut pause = FAILURE_LIFETIME;
         if let Some(root) = image.and_then(|image| Some(describe(&image).ok()?.1))
-            && tier.ready().await.is_ok()
+            && tier.writable().await.is_ok()
         {
             let stored = tier
                 .0
@@ -87,7 +87,7 @@ pub(super) async fn beat(tier: Tier) {
 }
 
 impl Tier {
-    /// The generation under which this broker may write. Only the first call in a generation asks the store.
+    /// The cluster's generation, once this broker may read. Only the first call in a generation asks the store.
     ///
     /// # Errors
     /// The store or the controller cannot be reached, or the bucket is not the cluster's.

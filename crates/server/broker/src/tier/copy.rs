@@ -81,7 +81,7 @@ impl Tier {
         offsets: Range<Offset>,
         log_bytes: u64,
     ) -> Result<BuiltObject, TierError> {
-        self.ready().await?;
+        self.writable().await?;
         let limits = self.0.config.limits;
         let order = BuildOrder {
             offsets,
@@ -135,6 +135,7 @@ impl Tier {
     pub async fn store_object(&self, key: &str, parts: Vec<Bytes>) -> Result<(), TierError> {
         let (size, metrics) = (parts.iter().map(|part| part.len() as u64).sum(), &self.0.metrics);
         self.0.copies.rate.pay(size, || self.copy_rate()).await;
+        self.writable().await?;
         metrics.copy_requests.add(1);
         let stored = self.0.bucket.put(key, parts).await;
         match stored {

@@ -139,9 +139,10 @@ impl Task {
             self.shared.has_doubt.store(true, Ordering::Relaxed);
         }
         let mut known = self.shared.status.lock();
-        // One line for the whole broker reports an outage.
+        // One line for the whole broker reports an outage or a second writer.
         if let Some(problem) = status.problem.as_ref().filter(|_| known.problem.is_none())
             && self.tier.problem().is_none()
+            && self.tier.image().is_some_and(|image| image.bucket_conflict().is_none())
         {
             let name = self.tier.name_of(self.term.prefix.partition);
             tracing::warn!(partition = name, problem, "tiering is delayed");
@@ -172,6 +173,7 @@ async fn ask_store(tier: &Tier, request: StoreRequest) -> Result<StoreReply, Tie
         .map_err(|error| TierError::NotReady(error.to_string()))?;
     Ok(match request {
         StoreRequest::Put { key, bytes } => {
+            tier.writable().await?;
             match KeyName::parse(&key) {
                 Some(KeyName::Data { .. }) => tier.store_object(&key, vec![bytes]).await?,
                 _ => tier.bucket().put(&key, vec![bytes]).await?,
@@ -186,7 +188,9 @@ async fn ask_store(tier: &Tier, request: StoreRequest) -> Result<StoreReply, Tie
         }
         StoreRequest::List { folder } => {
             let objects = tier.bucket_of(&folder)?.list(&folder.key).await?;
-            StoreReply::Keys(objects.into_iter().map(|object| object.key).collect())
+            let keys = Vec::from_iter(objects.into_iter().map(|object| object.key));
+            tier.check_listing(&keys).await?;
+            StoreReply::Keys(keys)
         }
         StoreRequest::Delete { bucket, keys } => {
             let key = keys.first().cloned().unwrap_or_default();
@@ -199,6 +203,7 @@ async fn ask_store(tier: &Tier, request: StoreRequest) -> Result<StoreReply, Tie
 
 impl Tier {
     pub(super) async fn delete(&self, bucket: &Bucket, keys: Vec<String>) -> Result<(), TierError> {
+        self.deletable().await?;
         let metrics = &self.0.metrics;
         metrics.delete_requests.add(keys.len() as u64);
         let deleted = bucket.delete(keys).await;

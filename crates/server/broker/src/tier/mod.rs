@@ -6,6 +6,7 @@
 mod access;
 mod commits;
 mod copy;
+mod guard;
 mod leader;
 mod metrics;
 mod objects;
@@ -71,6 +72,7 @@ struct Inner {
     stopping: CancellationToken,
     links: OnceLock<Links>,
     access: access::Access,
+    inspections: guard::Inspections,
     commits: commits::Commits,
     copies: copy::Copies,
     reads: read::Reads,
@@ -145,6 +147,7 @@ impl Tier {
             stopping: CancellationToken::new(),
             links: OnceLock::new(),
             access: access::Access::default(),
+            inspections: guard::Inspections::default(),
             commits: commits::Commits::default(),
             copies: copy::Copies::new(config.upload_bytes_max),
             reads: read::Reads::new(config.cache_bytes_max, clock.clone()),
@@ -174,6 +177,7 @@ impl Tier {
             self.spawn(supervisor::run(self.clone(), images.clone()));
             self.spawn(access::watch(self.clone(), images));
             self.spawn(access::beat(self.clone()));
+            self.spawn(guard::patrol(self.clone()));
             self.spawn(commits::send(self.clone()));
         }
     }
@@ -187,7 +191,7 @@ impl Tier {
         &self.0.config
     }
 
-    /// The cluster's own bucket. Wait for [`Tier::ready`] before writing to it.
+    /// The cluster's own bucket. Wait for [`Tier::writable`] before a write, and for [`Tier::deletable`] before a deletion.
     pub fn bucket(&self) -> &Bucket {
         &self.0.bucket
     }

@@ -73,10 +73,12 @@ impl Purge {
     }
 
     async fn attempt(&self, step: Step) -> Result<(), TierError> {
-        let current = self.tier.ready().await?;
+        let current = self.tier.writable().await?;
         let (bucket, mark) = (self.tier.bucket(), keys::deleted_mark(current, self.purge.topic));
         match step {
             Step::Mark if self.purge.is_topic_gone() => {
+                // The mark hides the topic from every reader of the bucket.
+                self.tier.deletable().await?;
                 Ok(bucket.put(&mark, vec![self.purge.name.clone().into()]).await?)
             }
             Step::Mark => Ok(()),

@@ -23,7 +23,7 @@ impl Tier {
         object: &ObjectEntry,
         previous: Option<&ObjectEntry>,
     ) -> Result<(), TierError> {
-        self.ready().await?;
+        self.writable().await?;
         let image = self.image().ok_or(TierError::NoReplica)?;
         let address = &object.address;
         if address.bucket.is_some()
@@ -100,6 +100,7 @@ impl Tier {
         if pointer.is_some_and(|pointer| pointer.manifest != key) {
             return Err(StoreError::Failed("the partition's pointer has changed".to_owned()));
         }
+        self.writable().await?;
         let wanted = pointer.map(|pointer| pointer.log_start.into()..pointer.tiered_end);
         let mut manifest = survey::rebuild(&self.objects(), partition, wanted, known).await?;
         manifest.topic = policy(&image, partition).ok_or(TierError::NoReplica)?.topic;

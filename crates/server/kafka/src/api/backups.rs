@@ -8,6 +8,7 @@ use klamm_broker::backend::{Backups, ListedPoint, RequestError};
 use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
 use klamm_metadata::config::{BACKUP_MAX_LOSS, is_internal_topic};
+use klamm_metadata::decide::explain_conflict;
 use klamm_metadata::feature::VERIFIED_BACKUPS_LEVEL;
 use klamm_metadata::mirror::Phase;
 use klamm_metadata_records::id_bytes;
@@ -31,6 +32,8 @@ const REQUEST_VERIFICATION: i8 = 4;
 const FIND_UNOWNED: i8 = 5;
 const CHECK_LOST: i8 = 6;
 pub(crate) const RESET: i8 = 7;
+const CHECK_RECLAIM: i8 = 8;
+pub(crate) const RECLAIM: i8 = 9;
 
 /// What an action adds to the description.
 #[derive(Default)]
@@ -56,6 +59,7 @@ pub(crate) async fn manage(client: &Client, request: &Request) -> Answer {
     };
     let (image, access) = (client.image(), client.access());
     let generation = image.generation().map(|own| own.id.to_string()).unwrap_or_default();
+    let conflict = image.bucket_conflict().map(explain_conflict).unwrap_or_default();
     let mut response = description(&image);
     let is_visible = |topic: &&str| access.is_visible(Resource::Topic(topic));
     response.excluded_topics.retain(is_visible);
@@ -64,12 +68,16 @@ pub(crate) async fn manage(client: &Client, request: &Request) -> Answer {
         dependence.topic = "(hidden)";
     }
     response.generation = &generation;
+    response.conflict = &conflict;
+    response.stale = image.bucket_conflict().is_some_and(|conflict| conflict.is_stale);
     response.unowned = outcome.unowned.iter().map(String::as_str).collect();
     response.requests = outcome.request.map_or(response.requests, signed);
     let points = outcome.points.iter().map(|point| RestorePointData {
         round: signed(point.round),
         time_ms: point.time.0,
         until_ms: point.until.0,
+        broken: point.is_broken,
+        disputed: point.is_disputed,
     });
     response.points = points.collect();
     request.answer(&response)
@@ -78,7 +86,7 @@ pub(crate) async fn manage(client: &Client, request: &Request) -> Answer {
 async fn act(client: &Client, asked: &ManageBackupsRequest) -> Result<Outcome, RequestError> {
     let operation = match asked.action {
         DESCRIBE | LIST | PROBE | FIND_UNOWNED => Operation::Describe,
-        REQUEST_POINT | REQUEST_VERIFICATION | CHECK_LOST | RESET => Operation::Alter,
+        REQUEST_POINT | REQUEST_VERIFICATION | CHECK_LOST | RESET | CHECK_RECLAIM | RECLAIM => Operation::Alter,
         other => return refuse(ErrorCode::InvalidRequest, format!("unknown action {other}")),
     };
     client.access().check(operation, Resource::Cluster)?;
@@ -99,6 +107,8 @@ async fn act(client: &Client, asked: &ManageBackupsRequest) -> Result<Outcome, R
             outcome.request = Some(update(client, Update::RequestVerification(true), asked.timeout_ms).await?)
         }
         FIND_UNOWNED => outcome.unowned = within(asked.timeout_ms, backups(client)?.unowned()).await?,
+        CHECK_RECLAIM => within(asked.timeout_ms, backups(client)?.check_reclaim()).await?,
+        RECLAIM => within(asked.timeout_ms, backups(client)?.reclaim()).await?,
         CHECK_LOST | RESET => {
             let lost = client.image().generation().map(|own| own.id).unwrap_or_default();
             within(asked.timeout_ms, backups(client)?.check_lost()).await?;

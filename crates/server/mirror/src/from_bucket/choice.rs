@@ -10,7 +10,8 @@ use klamm_mirroring::omission::Kind;
 use klamm_restore_points::restore::lineage::Lineage;
 use klamm_restore_points::restore::takeover::{Doubt, Silence, check_gone};
 use klamm_restore_points::survey::catalog::tiered_topics;
-use klamm_restore_points::survey::clusters::{self, Points, choose_point};
+use klamm_restore_points::survey::clusters::{self, FoundPoint, Points, choose_point};
+use klamm_restore_points::survey::conflicts::Disputes;
 use klamm_restore_points::survey::{self, Copies};
 use klamm_restore_points::{Point, Wanted};
 use klamm_tiering::keys::probe_prefix;
@@ -58,16 +59,7 @@ pub(crate) async fn find(links: &Links, mut link: Link, choice: BucketChoice) ->
         .await
         .map_err(unusable)?
     {
-        Some(chosen) => {
-            let loaded = found(survey::point(store, &chosen.key(), Copies::Either).await).map_err(unusable)?;
-            let (round, parent) = (chosen.name.round, chosen.name.parent);
-            let lost = |problem| {
-                invalid(format!(
-                    "Restore point {round} is lost: {problem}. Try --point {parent}."
-                ))
-            };
-            Some(loaded.map_err(lost)?)
-        }
+        Some(chosen) => Some(load_point(links, store, chosen, wanted).await?),
         None if link.restores_cluster() || wanted != Wanted::Newest => {
             return Err(not_found(
                 no_point(store, generations, which, wanted).await.map_err(unusable)?,
@@ -98,6 +90,8 @@ pub(crate) async fn find(links: &Links, mut link: Link, choice: BucketChoice) ->
         }
     }
     link.bootstrap_servers = source.url().to_string();
+    // A dry run needs the age of the point too.
+    link.created_at_ms = crate::fetcher::wall_clock().0;
     if let Some(bucket) = &mut link.bucket {
         bucket.generation = id_bytes(&lineage.newest().generation.0);
         bucket.point = point
@@ -108,6 +102,57 @@ pub(crate) async fn find(links: &Links, mut link: Link, choice: BucketChoice) ->
     }
     link.source_cluster_id = point.map_or_else(|| lineage.newest().cluster_id.to_string(), |point| point.cluster_id);
     Ok(link)
+}
+
+/// A point that may belong to an abandoned history is used only if the operator has named exactly that point.
+async fn load_point(
+    links: &Links,
+    store: &BucketObjects,
+    chosen: FoundPoint,
+    wanted: Wanted,
+) -> Result<Point, RequestError> {
+    let (round, parent) = (chosen.name.round, chosen.name.parent);
+    let generation = [chosen.generation];
+    let disputes = Disputes::load(store, &generation, &links.port.image())
+        .await
+        .map_err(unusable)?;
+    if disputes.covers(&chosen) && wanted != Wanted::AsOf(chosen.name.time) {
+        let all = clusters::points(store, &generation, Points::AlsoPartial, None)
+            .await
+            .map_err(unusable)?;
+        let twins = all.iter().filter(|point| point.name.round == round);
+        let choices = Vec::from_iter(twins.map(|point| format!("--as-of @{}", point.name.time.0)));
+        if wanted != Wanted::Round(round) || choices.len() > 1 {
+            let common = all
+                .iter()
+                .rfind(|point| !point.name.is_partial && !disputes.covers(point));
+            let advice = common.map(|point| {
+                format!(
+                    " The last point that both histories share is --point {}.",
+                    point.name.round
+                )
+            });
+            let choice = if choices.len() > 1 {
+                choices.join(" or ")
+            } else {
+                format!("--point {round}")
+            };
+            return Err(RequestError {
+                code: ErrorCode::PolicyViolation,
+                message: format!(
+                    "The bucket has had a second writer, such as a clone or a rolled-back node, so restore point {round} may \
+                     belong to an abandoned history. To use it anyway, choose it with {choice}.{}",
+                    advice.unwrap_or_default()
+                ),
+            });
+        }
+    }
+    let loaded = found(survey::point(store, &chosen.key(), Copies::Either).await).map_err(unusable)?;
+    loaded.map_err(|problem| {
+        invalid(format!(
+            "Restore point {round} is lost: {problem}. Try --point {parent}."
+        ))
+    })
 }
 
 async fn find_cluster(

@@ -192,7 +192,7 @@ impl Task {
         topic: &TopicDescription,
     ) -> Result<(Heritage, Option<Omission>), Error> {
         let tier = self.links.port.tier().ok_or(Error::NotReady)?;
-        tier.ready().await?;
+        tier.writable().await?;
         let image = self.links.port.image();
         let name = format!("{}-{}", topic.name, key.partition);
         let store = &self.source.open().await?;

@@ -19,9 +19,10 @@ use klamm_restore_points::verify::{self, Pass};
 use klamm_restore_points::{Bounds, Entry, Point};
 use klamm_tiering::survey::{Objects, StoreError, found, manifest};
 use klamm_tiering::{Address, Encoded};
+use klamm_types::TopicPartition;
 
 use super::Surroundings;
-use super::cluster::{BROKER, Cluster, LIMITS};
+use super::cluster::{Cluster, LIMITS};
 use super::store::finish;
 
 #[derive(Default)]
@@ -58,7 +59,7 @@ fn failed(error: impl ToString) -> StoreError {
 
 impl Cluster {
     pub fn back_up(&mut self, around: &mut Surroundings) {
-        if self.image.backup_config().is_none() {
+        if self.image.backup_config().is_none() || self.check_writable(self.backup_broker()).is_err() {
             return;
         }
         let backups = &mut self.process.backups;
@@ -74,7 +75,7 @@ impl Cluster {
 
     pub fn update_backup(&mut self, update: Update) {
         self.decide(&Request::UpdateBackup(UpdateBackupRequest {
-            broker: BROKER.0,
+            broker: self.backup_broker().0,
             update: Some(update),
         }));
     }
@@ -86,17 +87,14 @@ impl Cluster {
         Ok(found(finish(survey::point(&around.store.reader(), &last.key, Copies::Either)))?.ok())
     }
 
-    fn cut(&mut self, around: &Surroundings) -> Result<(), StoreError> {
-        let parent = self.last_point(around)?;
-        let mut cutting =
-            Cutting::begin(Arc::clone(&self.image), self.now, self.process.backups.failures).map_err(failed)?;
-        let readings = BTreeMap::from_iter(self.logs.iter().map(|(&key, log)| {
+    fn readings(&self) -> BTreeMap<TopicPartition, Reading> {
+        BTreeMap::from_iter(self.logs.iter().map(|(&key, log)| {
             let bounds = Bounds {
                 log_start: log.start,
-                stable_end: log.end,
+                stable_end: log.stable_end(),
                 end: log.end,
                 last_epoch: log.epochs.before(log.end),
-                open_transactions: 0,
+                open_transactions: u32::from(log.open.is_some()),
             };
             (
                 key,
@@ -106,12 +104,20 @@ impl Cluster {
                     log_bytes: log.bytes_from(log.start),
                 },
             )
-        }));
+        }))
+    }
+
+    fn cut(&mut self, around: &mut Surroundings) -> Result<(), StoreError> {
+        let parent = self.last_point(around)?;
+        let mut cutting =
+            Cutting::begin(Arc::clone(&self.image), self.now, self.process.backups.failures).map_err(failed)?;
         while let Some(step) = cutting.cutter.step() {
+            self.transact(around);
+            let commits = self.commits(cutting.cutter.layout());
             let answered = match step {
-                Step::Begin(_) | Step::Read(_) => cutting.cutter.read(&readings),
-                Step::Hold(_) => cutting.cutter.held(&BTreeMap::new()),
-                Step::Release(_) => cutting.cutter.released(&BTreeMap::new()),
+                Step::Begin(_) | Step::Read(_) => cutting.cutter.read(&self.readings()),
+                Step::Hold(_) => cutting.cutter.held(&commits),
+                Step::Release(_) => cutting.cutter.released(&commits),
             };
             answered.map_err(failed)?;
         }
@@ -123,22 +129,25 @@ impl Cluster {
     }
 
     fn upload_all(&mut self, mut uploading: Uploading, around: &mut Surroundings) -> Result<(), StoreError> {
-        let packer = Packer::new(
-            uploading.generation(),
-            uploading.round(),
-            LIMITS.object_bytes,
-            around.rng.number(),
-        );
-        let mut packs = Packs(packer, Vec::new());
         let mut failure = None;
-        for order in uploading.orders.remove(&BROKER).unwrap_or_default() {
-            match self.upload(&order, uploading.round(), &mut packs, around) {
-                Ok(entry) => uploading.add(order.partition, entry),
-                Err(error) => failure = Some(error.to_string()),
+        let mut all = std::mem::take(&mut uploading.orders);
+        for broker in self.live_brokers() {
+            let packer = Packer::new(
+                uploading.generation(),
+                uploading.round(),
+                LIMITS.object_bytes,
+                around.rng.number(),
+            );
+            let mut packs = Packs(packer, Vec::new());
+            for order in all.remove(&broker).unwrap_or_default() {
+                match self.upload(&order, uploading.round(), &mut packs, around) {
+                    Ok(entry) => uploading.add(order.partition, entry),
+                    Err(error) => failure = Some(error.to_string()),
+                }
             }
-        }
-        for (key, bytes) in packs.0.finish().into_iter().chain(packs.1) {
-            around.store.put(&key, bytes)?;
+            for (key, bytes) in packs.0.finish().into_iter().chain(packs.1) {
+                around.store.put(&key, bytes)?;
+            }
         }
         let backups = &mut self.process.backups;
         backups.storing = Some(
@@ -164,7 +173,7 @@ impl Cluster {
             .ok_or(failed("the partition has moved"))?;
         let local = &LocalLog {
             start: log.local_start(),
-            recopy_offset: Default::default(),
+            recopy_offset: log.recopy_offset,
             bytes: log.bytes_from(log.local_start()),
         };
         let store = &around.store.reader();
@@ -255,7 +264,10 @@ impl Cluster {
                 sweep::Request::List { folder, after } => {
                     sweep.listed(finish(store.list(Address::own(folder), after))?)
                 }
-                sweep::Request::Delete(keys) => keys.iter().try_for_each(|key| around.delete(self, key))?,
+                sweep::Request::Delete(keys) => {
+                    self.check_deletable(self.backup_broker(), around)?;
+                    keys.iter().try_for_each(|key| around.delete(self, key))?;
+                }
             }
             if around.rng.per_mille(300) {
                 self.process.backups.sweep = Some(sweep);

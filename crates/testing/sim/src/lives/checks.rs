@@ -18,7 +18,7 @@ use klamm_types::{Offset, TopicId, TopicPartition, Uuid};
 
 use super::Surroundings;
 use super::cluster::{Cluster, Log};
-use super::store::finish;
+use super::store::{Reader, finish};
 
 #[derive(Default)]
 pub struct Ledger {
@@ -34,12 +34,12 @@ pub struct Ledger {
     heirlooms: BTreeSet<(usize, u64)>,
     /// The topics that report a dependence on another cluster, or did so when they ended.
     dependent: BTreeSet<TopicId>,
-    points: Vec<KeptPoint>,
+    pub points: Vec<KeptPoint>,
     /// The deletions of this step: each key, the cluster that has deleted it, and whether the object was intact.
     deleted: BTreeMap<String, (usize, bool)>,
 }
 
-struct KeptPoint {
+pub struct KeptPoint {
     cluster: usize,
     key: String,
     point: Arc<Point>,
@@ -131,7 +131,7 @@ impl Surroundings {
     }
 
     /// The objects that a live partition serves.
-    fn tier_of(&self, cluster: &Cluster, key: TopicPartition) -> Result<Vec<ObjectEntry>, StoreError> {
+    pub fn tier_of(&self, cluster: &Cluster, key: TopicPartition) -> Result<Vec<ObjectEntry>, StoreError> {
         let pointer = cluster
             .image
             .tier_pointer(key)
@@ -313,17 +313,31 @@ pub fn settled(cluster: &Cluster, around: &mut Surroundings) {
 }
 
 fn read_all(around: &Surroundings, point: &Point, key: TopicPartition) -> Result<BTreeMap<Offset, u32>, StoreError> {
+    let batches = read_batches(around, &around.store.reader(), point, key)?;
+    Ok(batches
+        .iter()
+        .map(|batch| (batch.next_offset(), batch.header().crc))
+        .collect())
+}
+
+/// The partition's batches in a point, without placeholders.
+pub fn read_batches(
+    around: &Surroundings,
+    store: &Reader<'_>,
+    point: &Point,
+    key: TopicPartition,
+) -> Result<Vec<Batch>, StoreError> {
     let bounds = point.entry(key).map(|entry| entry.bounds).unwrap_or_default();
-    let mut read = BTreeMap::new();
+    let mut read: Vec<Batch> = Vec::new();
     for object in around.objects_in(point, key)? {
-        let (batches, _) = finish(logs::read(
-            &around.store.reader(),
-            &object,
-            &mut None,
-            bounds.log_start..bounds.end,
-        ))?;
-        let with_records = batches.iter().filter(|batch| batch.records_count() > 0);
-        read.extend(with_records.map(|batch| (batch.next_offset(), batch.header().crc)));
+        let (batches, _) = finish(logs::read(store, &object, &mut None, bounds.log_start..bounds.end))?;
+        // The tier and the backup may overlap.
+        let end = read.last().map_or(Offset(0), Batch::next_offset);
+        read.extend(
+            batches
+                .into_iter()
+                .filter(|batch| batch.records_count() > 0 && batch.next_offset() > end),
+        );
     }
     Ok(read)
 }

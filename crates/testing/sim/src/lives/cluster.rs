@@ -1,4 +1,4 @@
-//! One cluster: its metadata, its logs, and the work of its broker.
+//! One cluster: its metadata, its logs, and the work of its brokers. Each partition has one replica.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -44,22 +44,28 @@ pub struct Cluster {
     pub skew_ms: i64,
     pub now: Timestamp,
     pub process: Process,
+    /// Replaces the plain producer.
+    pub workload: Option<super::workload::Workload>,
     rng: Rng,
 }
 
 /// What a restart forgets.
 #[derive(Default)]
 pub struct Process {
+    pub guards: BTreeMap<NodeId, klamm_hosting::writers::Guard>,
     pub writers: super::tier::Writers,
     pub backups: super::backup::Backups,
     pub restores: BTreeMap<u64, klamm_restore_points::restore::phases::Restore>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Log {
     pub start: Offset,
     pub end: Offset,
     pub epochs: EpochStarts,
+    /// The first offset of the open transaction.
+    pub open: Option<Offset>,
+    pub recopy_offset: Offset,
     /// The local batches, which may begin below the log start.
     pub batches: Vec<Batch>,
 }
@@ -67,6 +73,10 @@ pub struct Log {
 impl Log {
     pub fn local_start(&self) -> Offset {
         self.batches.first().map_or(self.end, Batch::base_offset)
+    }
+
+    pub fn stable_end(&self) -> Offset {
+        self.open.unwrap_or(self.end).max(self.start)
     }
 
     pub fn bytes_from(&self, offset: Offset) -> u64 {
@@ -109,6 +119,7 @@ impl Cluster {
             skew_ms: 0,
             now: around.store.now,
             process: Process::default(),
+            workload: None,
             rng: Rng::new(around.rng.number()),
         };
         cluster.change(|overlay| decide::bootstrap(overlay, None, METADATA_LEVEL_MAX));
@@ -116,6 +127,19 @@ impl Cluster {
         cluster.decide(&set_cluster(BACKUP_RETENTION, "12000"));
         around.say(&cluster, "begins", cluster.root().generation);
         cluster
+    }
+
+    /// A stopped cluster with the same metadata and logs.
+    pub fn copy_disks(&self, around: &mut Surroundings) -> Cluster {
+        Cluster {
+            image: Arc::clone(&self.image),
+            saved: Arc::clone(&self.saved),
+            logs: self.logs.clone(),
+            process: Process::default(),
+            workload: self.workload.clone(),
+            rng: Rng::new(around.rng.number()),
+            ..*self
+        }
     }
 
     pub fn create_topics(&mut self, around: &mut Surroundings) {
@@ -176,7 +200,30 @@ impl Cluster {
     }
 
     pub fn broker_epoch(&self) -> i64 {
-        self.image.broker(BROKER).map_or(-1, |broker| broker.epoch.0)
+        self.epoch_of(BROKER)
+    }
+
+    pub fn epoch_of(&self, broker: NodeId) -> i64 {
+        self.image.broker(broker).map_or(-1, |broker| broker.epoch.0)
+    }
+
+    pub fn live_brokers(&self) -> Vec<NodeId> {
+        self.image
+            .brokers()
+            .keys()
+            .copied()
+            .filter(|&broker| self.image.is_alive(broker))
+            .collect()
+    }
+
+    pub fn host_of(&self, key: TopicPartition) -> NodeId {
+        self.image
+            .partition(key.topic, key.partition)
+            .map_or(BROKER, |state| state.replicas[0])
+    }
+
+    pub fn backup_broker(&self) -> NodeId {
+        self.image.sweep_broker().unwrap_or(BROKER)
     }
 
     pub fn leader_epoch(&self, key: TopicPartition) -> LeaderEpoch {
@@ -199,7 +246,16 @@ impl Cluster {
     /// Every partition gets a new leader epoch, and all work in progress ends.
     pub fn restart(&mut self) {
         self.process = Process::default();
-        let logs = self.logs.iter().map(|(key, log)| ReplicaLog {
+        self.restart_broker(BROKER);
+    }
+
+    /// The round in progress ends too, because every broker takes part in it.
+    pub fn restart_broker(&mut self, broker: NodeId) {
+        self.process.guards.remove(&broker);
+        self.process.backups = Default::default();
+        let incarnation = id_bytes(&u128::from(self.rng.number()).to_be_bytes());
+        let hosted = self.logs.iter().filter(|(key, _)| self.host_of(**key) == broker);
+        let logs = hosted.map(|(key, log)| ReplicaLog {
             topic_id: id_bytes(key.topic.as_bytes()),
             partition: key.partition.0,
             highest_leader_epoch: log.epochs.before(log.end).0,
@@ -208,29 +264,29 @@ impl Cluster {
             ..ReplicaLog::default()
         });
         let request = RegisterBrokerRequest {
-            broker: BROKER.0,
-            incarnation: id_bytes(&u128::from(self.rng.number()).to_be_bytes()),
+            broker: broker.0,
+            incarnation,
             listeners: vec![Listener {
                 name: "CLIENT".to_owned(),
                 host: "localhost".to_owned(),
-                port: 9092,
+                port: 9091 + broker.0.unsigned_abs(),
             }],
-            grpc_address: "localhost:9190".to_owned(),
+            grpc_address: format!("localhost:{}", 9189 + broker.0),
             last_run: LastRun::Clean.into(),
             features: supported(),
             bucket_url: Some(URL.to_owned()),
             directories: vec![DirectoryReport {
-                directory_id: id_bytes(&[1; 16]),
-                stored_broker_epoch: self.broker_epoch(),
+                directory_id: id_bytes(&[broker.0 as u8; 16]),
+                stored_broker_epoch: self.epoch_of(broker),
                 ..DirectoryReport::default()
             }],
             replica_logs: logs.collect(),
             ..RegisterBrokerRequest::default()
         };
         let reply = self.decide(&Request::RegisterBroker(request));
-        let epoch = BrokerEpoch(self.broker_epoch());
+        let epoch = BrokerEpoch(self.epoch_of(broker));
         assert!(
-            self.change(|overlay| decide::unfence(overlay, BROKER, epoch, Cause::Registration)),
+            self.change(|overlay| decide::unfence(overlay, broker, epoch, Cause::Registration)),
             "{reply:?}"
         );
     }
@@ -241,19 +297,25 @@ impl Cluster {
         self.produce(around);
         let root = self.root();
         around.ledger.owners.insert(root.generation, self.number);
+        if around.has_inspections {
+            self.live_brokers()
+                .into_iter()
+                .for_each(|broker| self.inspect(broker, around));
+        }
         if !around.store.is_intact(&keys::root(root.generation))
             && around.store.put(&keys::root(root.generation), root.encode()).is_err()
         {
             return;
         }
         // A broker repeats a refused heartbeat many times within the interval.
-        while around
-            .store
-            .put(
-                &keys::heartbeat(root.generation),
-                root.encode_heartbeat(LIMITS.heartbeat_interval()),
-            )
-            .is_err()
+        while self.check_writable(self.backup_broker()).is_ok()
+            && around
+                .store
+                .put(
+                    &keys::heartbeat(root.generation),
+                    root.encode_heartbeat(LIMITS.heartbeat_interval()),
+                )
+                .is_err()
         {}
         self.tier(around);
         let _ = self.purge(around);
@@ -264,11 +326,13 @@ impl Cluster {
     }
 
     fn produce(&mut self, around: &mut Surroundings) {
+        self.transact(around);
         for key in Vec::from_iter(self.logs.keys().copied()) {
             let epoch = self.leader_epoch(key);
             let is_writable = self.image.mirror_write_refusal(key.topic).is_none();
+            let is_table = self.image.topic_ids().get(super::workload::TABLE) == Some(&key.topic);
             let log = self.logs.get_mut(&key).expect("the key is listed");
-            if is_writable && around.rng.per_mille(400) {
+            if is_writable && self.workload.is_none() && around.rng.per_mille(400) {
                 let mut batch = BatchBuilder::new(BatchOptions::default());
                 for _ in 0..around.rng.between(1, 3) {
                     batch
@@ -280,8 +344,8 @@ impl Cluster {
                     .ledger
                     .written(key, log.batches.last().expect("a batch was appended"));
             }
-            if is_writable && around.step < STORMY_STEPS && around.rng.per_mille(25) {
-                log.start = Offset(around.rng.between(log.start.0 as u64, log.end.0 as u64) as i64);
+            if is_writable && !is_table && around.step < STORMY_STEPS && around.rng.per_mille(25) {
+                log.start = Offset(around.rng.between(log.start.0 as u64, log.stable_end().0 as u64) as i64);
             }
             let pointer = self
                 .image

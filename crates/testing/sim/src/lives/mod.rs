@@ -3,15 +3,18 @@
 //!
 //! Two clusters run at a time. The store refuses requests and damages objects, and the clusters' clocks jump. The
 //! controller's decisions, the tier's writer and all of `klamm-restore-points` are real. Each cluster has one broker,
-//! whose logs are lists without transactions or compaction; the main simulation and the cut's model cover those.
+//! whose logs are lists without transactions or compaction; a quarter of the seeds run the life in `forks` instead.
 
 mod backup;
 mod checks;
 mod cluster;
+mod forks;
+mod guard;
 mod link;
 mod operator;
 mod store;
 mod tier;
+mod workload;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -40,6 +43,8 @@ pub struct Outcome {
 /// Everything outside one cluster.
 struct Surroundings {
     step: u64,
+    /// Without inspections, the brokers behave like those of version 0.1.4.
+    has_inspections: bool,
     rng: Rng,
     store: Store,
     ledger: Ledger,
@@ -51,11 +56,17 @@ pub fn run(seed: u64) -> Outcome {
     let store = Store::new(Rng::new(rng.number()));
     let around = &mut Surroundings {
         step: 0,
+        has_inspections: seed % 4 >= 2,
         rng,
         store,
         ledger: Ledger::default(),
         outcome: Outcome::default(),
     };
+    if seed % 4 == 3 {
+        around.store.damage_per_mille = 0;
+        forks::run(around);
+        return std::mem::take(&mut around.outcome);
+    }
     let mut clusters = [Cluster::new(around), Cluster::new(around)];
     clusters[0].create_topics(around);
     while around.step < STORMY_STEPS + CALM_STEPS && around.outcome.broken.is_none() {
@@ -68,6 +79,12 @@ pub fn run(seed: u64) -> Outcome {
                 operator::tidy_up(cluster, around);
             }
             cluster.tick(around);
+            if let Some(conflict) = cluster.image.bucket_conflict() {
+                around.fail(
+                    Invariant::Progress,
+                    format!("cluster {} has a false alarm: {conflict:?}", cluster.number),
+                );
+            }
         }
         checks::objects_kept(&clusters, around);
     }

@@ -16,6 +16,8 @@ pub const URL: &str = "s3://sim";
 
 pub struct Store {
     pub now: Timestamp,
+    /// The steps per thousand that damage an object.
+    pub damage_per_mille: u64,
     /// The objects as they were written.
     objects: BTreeMap<String, (Bytes, Timestamp)>,
     /// The damaged bytes that readers get; `None` for an object that has vanished.
@@ -48,6 +50,7 @@ impl Store {
             objects: BTreeMap::new(),
             damaged: BTreeMap::new(),
             refusals: 0,
+            damage_per_mille: 60,
             rng: Mutex::new(rng),
         }
     }
@@ -63,7 +66,7 @@ impl Store {
             };
         }
         if !is_calm
-            && rng.per_mille(60)
+            && rng.per_mille(self.damage_per_mille)
             && let Some((key, (bytes, _))) = self
                 .objects
                 .iter()

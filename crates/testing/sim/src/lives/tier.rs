@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use klamm_hosting::tier::{Term, backup_hold, commit_message, commit_outcome, policy, setup, terms};
 use klamm_metadata_records::id_bytes;
@@ -14,7 +13,7 @@ use klamm_tiering::keys::{deleted_mark, topic_prefix};
 use klamm_tiering::survey::{self, Extent, Objects, found};
 use klamm_tiering::writer::{Effect, Event, LogView, Span, StoreError, StoreReply, StoreRequest, Time, Writer};
 use klamm_tiering::{Address, Retired, Root};
-use klamm_types::{Moment, Offset};
+use klamm_types::{NodeId, Offset};
 
 use super::Surroundings;
 use super::cluster::{BROKER, Cluster, LIMITS};
@@ -27,10 +26,14 @@ impl Cluster {
     pub fn tier(&mut self, around: &mut Surroundings) {
         let mut former = std::mem::take(&mut self.process.writers);
         let now = Time {
-            moment: Moment(0) + Duration::from_secs(around.step),
+            moment: around.moment(),
             wall: self.now,
         };
-        for term in terms(&self.image, BROKER) {
+        for term in Vec::from_iter(
+            self.live_brokers()
+                .into_iter()
+                .flat_map(|broker| terms(&self.image, broker)),
+        ) {
             let running = former.remove(&term).filter(|(writer, _)| !writer.has_ended());
             let Ok((mut writer, mut effects)) = running.map_or_else(|| self.new_writer(term, around), Ok) else {
                 continue;
@@ -80,7 +83,7 @@ impl Cluster {
         LogView {
             log_start: log.start,
             local_start,
-            last_stable_offset: log.end,
+            last_stable_offset: log.stable_end(),
             high_watermark: log.end,
             recopy_offset: Offset(0),
             open_segment: base,
@@ -90,6 +93,7 @@ impl Cluster {
     }
 
     fn perform(&mut self, term: Term, effect: Effect, around: &mut Surroundings) -> Event {
+        let leader = self.host_of(term.prefix.partition);
         match effect {
             Effect::Build { id, order } => {
                 let built = self.logs[&term.prefix.partition].build(order.offsets, order.bytes_max);
@@ -100,13 +104,13 @@ impl Cluster {
             }
             Effect::Store { id, request } => Event::Stored {
                 id,
-                result: self.ask_store(request, around),
+                result: self.ask_store(leader, request, around),
             },
             Effect::Commit(commit) => {
                 let Reply::CommitTierPointers(reply) =
                     self.decide(&Request::CommitTierPointers(CommitTierPointersRequest {
-                        broker: BROKER.0,
-                        broker_epoch: self.broker_epoch(),
+                        broker: leader.0,
+                        broker_epoch: self.epoch_of(leader),
                         generation: id_bytes(&term.prefix.generation.0),
                         partitions: vec![commit_message(term, &commit)],
                     }))
@@ -120,7 +124,17 @@ impl Cluster {
         }
     }
 
-    fn ask_store(&self, request: StoreRequest, around: &mut Surroundings) -> Result<StoreReply, StoreError> {
+    fn ask_store(
+        &self,
+        leader: NodeId,
+        request: StoreRequest,
+        around: &mut Surroundings,
+    ) -> Result<StoreReply, StoreError> {
+        match request {
+            StoreRequest::Put { .. } | StoreRequest::Copy { .. } => self.check_writable(leader)?,
+            StoreRequest::Delete { .. } => self.check_deletable(leader, around)?,
+            _ => {}
+        }
         let get = |address, extent| finish(around.store.reader().get(address, extent));
         match request {
             StoreRequest::Put { key, bytes } => around.store.put(&key, bytes)?,
@@ -168,6 +182,7 @@ impl Cluster {
         {
             return Ok(false);
         }
+        self.check_writable(self.host_of(partition))?;
         let Ok(mut manifest) = found(finish(survey::rebuild(
             store,
             partition,
@@ -193,6 +208,7 @@ impl Cluster {
         let Some(purge) = self.image.tier_purges().next().cloned() else {
             return Ok(());
         };
+        self.check_deletable(BROKER, around)?;
         around.store.put(
             &deleted_mark(self.root().generation, purge.topic),
             purge.name.clone().into(),

@@ -92,6 +92,7 @@ interface BackupStatus {
   generation: string | null;
   verifiedAt: number | null;
   damage: string[];
+  conflict: string | null;
   inheritedBytes: string;
 }
 
@@ -105,7 +106,9 @@ function Backups(): JSX.Element {
   return (
     <Show of={loaded}>
       {(status) =>
-        status.maxLossMs === null ? (
+        status.maxLossMs === null && status.conflict !== null ? (
+          <Problem text={sentence(status.conflict)} />
+        ) : status.maxLossMs === null ? (
           <Empty title="Backups are off">
             Give the brokers a bucket, and set the cluster setting <code>klamm.backup.max.loss.ms</code>.
           </Empty>
@@ -140,7 +143,8 @@ function BackupDetails({ of, limit }: { of: BackupStatus; limit: number }): JSX.
         ]}
       />
       {bytesLeft !== "0" && <p>Uploading: {bytes(bytesUploaded)} done, about {bytes(bytesLeft)} left.</p>}
-      {problem !== null && <Problem text={sentence(problem)} />}
+      {of.conflict !== null && <Problem text={sentence(of.conflict)} />}
+      {problem !== null && problem !== of.conflict && <Problem text={sentence(problem)} />}
       {of.damage.map((line) => <Problem key={line} text={`Damage in ${line}.`} />)}
       {of.inheritedBytes !== "0" && <Problem text={`This cluster still reads ${bytes(of.inheritedBytes)} from another cluster's objects. Keep them until they are copied.`} />}
       {excludedTopics.length > 0 && <p class="note">The records of these topics are not backed up: {excludedTopics.join(", ")}.</p>}
@@ -151,12 +155,16 @@ function BackupDetails({ of, limit }: { of: BackupStatus; limit: number }): JSX.
 interface Point {
   number: string;
   at: number;
+  isBroken: boolean;
+  isDisputed: boolean;
 }
+
+const flaw = ({ isBroken, isDisputed }: Point): JSX.Element | null => (isBroken || isDisputed ? <> <Badge tone="bad">{isBroken ? "broken" : "disputed"}</Badge></> : null);
 
 const POINT_COLUMNS: Column<Point>[] = [
   { id: "number", name: "Point", isNumber: true, width: "8em", cell: ({ number }) => number },
   // A rounded or local time would choose another point in `--as-of`.
-  { id: "at", name: "Time", cell: ({ at }) => new Date(at).toISOString().replace("T", " ") },
+  { id: "at", name: "Time", cell: (point) => <>{new Date(point.at).toISOString().replace("T", " ")}{flaw(point)}</> },
   { id: "command", name: "Restore a topic", isExtra: true, width: "55%", cell: ({ number }) => <code>klamm backup restore TOPIC --as NAME --point {number}</code> },
 ];
 

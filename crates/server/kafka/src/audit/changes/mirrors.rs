@@ -53,11 +53,13 @@ pub(super) fn manage_mirror(exchange: &Exchange) -> Changes {
 }
 
 pub(super) fn manage_backups(exchange: &Exchange) -> Changes {
-    if exchange.asked::<ManageBackupsRequest>()?.action != crate::api::backups::RESET {
-        return Ok(Vec::new());
-    }
+    let action = match exchange.asked::<ManageBackupsRequest>()?.action {
+        crate::api::backups::RESET => "reset bucket",
+        crate::api::backups::RECLAIM => "reclaim bucket",
+        _ => return Ok(Vec::new()),
+    };
     let answered = exchange.answered::<ManageBackupsRequest>()?;
-    Ok(Change::new("reset bucket", cluster())
+    Ok(Change::new(action, cluster())
         .after(answered.error_code)
         .into_iter()
         .collect())
