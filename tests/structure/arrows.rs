@@ -69,7 +69,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     (
         "klamm-backup",
-        "types metadata-records proto metadata tiering restore-points bucket broker",
+        "types record metadata-records proto metadata tiering restore-points bucket broker",
     ),
     ("klamm-registry", "types client serdes validation"),
     ("klamm-rest", "types metadata serdes validation broker client registry"),
