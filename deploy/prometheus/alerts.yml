@@ -97,6 +97,32 @@ groups:
           description: An ERROR line in the node's log names the replica and the problem.
           action: Investigate the cause, although a corrupt or incomplete replica repairs itself.
           runbook: docs/guide/operations.md#recovery-from-faults
+      - alert: KlammDamagedSegments
+        expr: klamm_broker_damaged_segments > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has damage that it cannot repair"
+          description: Readers may be waiting at the damaged offsets.
+          action: Run klamm scrub status for the reason.
+          runbook: docs/guide/damage.md#when-no-copy-exists
+      - alert: KlammDamageFound
+        expr: increase(klamm_broker_damaged_segments_found_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damage in a log"
+          description: The broker repairs the log from other copies, but the disk may be failing.
+          action: Run klamm scrub run for this broker, and check its disk.
+          runbook: docs/guide/damage.md#the-scrub
+      - alert: KlammScrubOverdue
+        expr: klamm_broker_scrub_age_seconds > 21 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not completed a scrub for three weeks"
+          description: Damage may stay unnoticed until no intact copy is left.
+          action: Raise scrub_bytes_per_second, or run klamm scrub run at a quiet time.
+          runbook: docs/guide/damage.md#the-scrub
       - alert: KlammRecordsSetAside
         expr: klamm_broker_set_aside_bytes > 0
         labels: {severity: warning}

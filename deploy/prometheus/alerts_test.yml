@@ -325,6 +325,51 @@ tests:
               summary: A plan or self-healing is blocked
               description: The controller cannot start the remaining moves.
               action: Run klamm cluster plan and klamm cluster why for the reason.
+  - name: KlammDamagedSegments fires, and ends with its cause
+    interval: 1m
+    input_series:
+      - {series: 'klamm_broker_damaged_segments{instance="a"}', values: '1x30 0x10'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: KlammDamagedSegments
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: a has damage that it cannot repair
+              description: Readers may be waiting at the damaged offsets.
+              action: Run klamm scrub status for the reason.
+              runbook: docs/guide/damage.md#when-no-copy-exists
+      - {eval_time: 35m, alertname: KlammDamagedSegments}
+  - name: KlammDamageFound fires, and ends with its cause
+    interval: 1m
+    input_series:
+      - {series: 'klamm_broker_damaged_segments_found_total{instance="a"}', values: '0x10 1x30'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: KlammDamageFound
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a has found damage in a log
+              description: The broker repairs the log from other copies, but the disk may be failing.
+              action: Run klamm scrub run for this broker, and check its disk.
+              runbook: docs/guide/damage.md#the-scrub
+      - {eval_time: 35m, alertname: KlammDamageFound}
+  - name: KlammScrubOverdue fires, and ends with its cause
+    interval: 1m
+    input_series:
+      - {series: 'klamm_broker_scrub_age_seconds{instance="a"}', values: '2000000x30 0x10'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: KlammScrubOverdue
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a has not completed a scrub for three weeks
+              description: Damage may stay unnoticed until no intact copy is left.
+              action: Raise scrub_bytes_per_second, or run klamm scrub run at a quiet time.
+              runbook: docs/guide/damage.md#the-scrub
+      - {eval_time: 35m, alertname: KlammScrubOverdue}
   - name: KlammRecordsSetAside fires until the records are discarded
     interval: 1m
     input_series:

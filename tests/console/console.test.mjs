@@ -635,7 +635,7 @@ test("a node is cut off, and the other nodes' disks are filled, while records ar
 
 test("a phone's width is enough", async () => {
   await page.setViewportSize({ width: 360, height: 740 });
-  for (const hash of ["topics", "topics/orders/messages?columns=id,city", "topics/orders/partitions", "groups", "groups/reports", "cluster", "cluster/1/disk", "cluster/1/metrics", "storage", "storage/backups", "topics/orders/tiers", "failures", "access", "balancing", "balancing/new", "balancing/decisions", "mirrors", "quotas"]) {
+  for (const hash of ["topics", "topics/orders/messages?columns=id,city", "topics/orders/partitions", "groups", "groups/reports", "cluster", "cluster/1/disk", "cluster/1/metrics", "storage", "storage/scrub", "storage/backups", "topics/orders/tiers", "failures", "access", "balancing", "balancing/new", "balancing/decisions", "mirrors", "quotas"]) {
     await open(hash);
     await page.locator("#app h1").waitFor();
     await page.locator(".loading").first().waitFor({ state: "hidden" });

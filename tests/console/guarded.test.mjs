@@ -85,7 +85,7 @@ async function findLimits({ page, open, press, row, dialog }) {
   await page.getByRole("alert").filter({ hasText: /describe/i }).waitFor();
   await open("access");
   await page.getByRole("alert").filter({ hasText: /describe/i }).nth(1).waitFor();
-  for (const hash of ["balancing", "balancing/reassignments", "balancing/decisions", "storage", "storage/backups", "mirrors", "quotas"]) {
+  for (const hash of ["balancing", "balancing/reassignments", "balancing/decisions", "storage", "storage/scrub", "storage/backups", "mirrors", "quotas"]) {
     await open(hash);
     await page.getByRole("alert").filter({ hasText: /requires the Describe/ }).waitFor();
   }

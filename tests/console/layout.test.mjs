@@ -20,7 +20,7 @@ const MIRROR = "legacy_datacenter_frankfurt_kafka_3_9";
 /** A response may lead to another request after the next frame. */
 const CALM_FRAMES = 5;
 const PAGES = [
-  ...["topics", "groups", "cluster", "storage", "storage/backups", "mirrors", "schemas"],
+  ...["topics", "groups", "cluster", "storage", "storage/scrub", "storage/backups", "mirrors", "schemas"],
   ...[`schemas/${ORDERS}-value`, "dead-letters", `dead-letters/${ORDERS}.dlq`, "transactions", "access", "quotas", "failures"],
   ...["messages", "partitions", "tiers", "settings", "validation", "groups", "leaders", "statistics", "access"].map((tab) => `topics/${ORDERS}/${tab}`),
   ...["plan", "new", "reassignments", "decisions"].map((tab) => `balancing/${tab}`),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use klamm_hosting::NamedPartition;
 use klamm_log::disk::is_shortage;
-use klamm_log::{Disk, DiskError, JournalContent, Log, LogConfig};
+use klamm_log::{Disk, DiskError, JournalContent, Log, LogConfig, OpenMode, PartitionMetadata, RECOVERY_POINT};
 use klamm_replication::{Event, IoFault, Replica};
 use klamm_types::{Offset, Timestamp, causes, chain};
 
@@ -59,6 +59,15 @@ impl DataDir {
         if log.is_blocked() && log.failure().is_none() && log.disk().has_dir(log.dir()) {
             return Event::Reopened(None);
         }
+        if shortfall == Shortfall::Copy
+            && let Err(error) = self.recreate_folder(partition, log)
+        {
+            tracing::warn!(
+                partition = &*partition.name,
+                error = chain(&error),
+                "creating a lost folder again failed"
+            );
+        }
         // The log's disk redirects its first name to the current one.
         let first_name = NamedPartition {
             id: partition.id,
@@ -95,6 +104,22 @@ impl DataDir {
         }
     }
 
+    /// Replaces a folder that has vanished by an empty one, whose log then counts as damaged. If the checkpoints are gone
+    /// too, the whole disk is missing, and nothing may be written in its place.
+    fn recreate_folder(&self, partition: &NamedPartition, log: &Log) -> Result<(), DiskError> {
+        let (disk, dir) = (&**log.disk(), log.dir());
+        if disk.has_dir(dir) || self.disk.open(&self.path.join(RECOVERY_POINT), OpenMode::Read).is_err() {
+            return Ok(());
+        }
+        disk.create_dir(dir)
+            .and_then(|()| self.disk.sync_dir(&self.path))
+            .map_err(DiskError::at("creating", dir))?;
+        PartitionMetadata {
+            topic_id: partition.id.topic,
+        }
+        .write(disk, dir)
+    }
+
     pub(crate) fn recover(
         &self,
         partition: &NamedPartition,
@@ -102,7 +127,7 @@ impl DataDir {
         config: LogConfig,
         now: Timestamp,
     ) -> Opened {
-        // A directory that has vanished must not come back empty.
+        // A directory that has vanished must not come back empty by itself.
         let dir = self.path.join(&*partition.name);
         let synced = remains.disk.sync_dir(&dir).map_err(DiskError::at("syncing", &dir));
         synced.map_err(HostError::Disk)?;

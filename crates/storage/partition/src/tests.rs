@@ -8,14 +8,14 @@ use klamm_hosting::NamedPartition;
 use klamm_log::disk::sim::{Effect, Fault, Operation};
 use klamm_log::{GroupCommit, Journal, JournalContent, Log, LogConfig, SimDisk};
 use klamm_record::{Batch, BatchBuilder, BatchOptions};
-use klamm_replication::{Event, Limits, OpenedLog, Replica};
+use klamm_replication::{Limits, OpenedLog, Replica};
 use klamm_types::{
     BrokerEpoch, HighWatermark, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, TopicId, TopicPartition,
 };
 
 use crate::open::{Opening, open};
 use crate::truncation::truncate;
-use crate::{CheckpointOffsets, Truncation, append};
+use crate::{CheckpointOffsets, Truncation, TruncationError, append};
 
 const NOW: Timestamp = Timestamp(1);
 pub const PARTITION: TopicPartition = TopicPartition {
@@ -74,7 +74,7 @@ fn after_a_truncation_that_failed_the_older_checkpoints_stay() {
 }
 
 #[test]
-fn damage_that_a_truncation_meets_is_told() {
+fn damage_that_a_truncation_meets_blocks_the_log() {
     let disk = SimDisk::new();
     let (mut log, _) = three_batches(&disk);
     let file = Path::new("/t-0/00000000000000000000.log");
@@ -84,11 +84,8 @@ fn damage_that_a_truncation_meets_is_told() {
         lowered = Some(to);
         Ok(())
     });
-    let events = events.unwrap();
-    assert!(
-        matches!(&events[..], [Event::DamageFound { from: Offset(0) }, Event::Truncated(truncation)] if truncation.log_end == Offset(2)),
-        "{events:?}"
-    );
+    assert!(matches!(events, Err(TruncationError::Blocked)), "{events:?}");
+    assert_eq!((log.log_end_offset(), log.is_blocked()), (Offset(2), true));
     assert_eq!(lowered, Some(Offset(2)));
 }
 

@@ -173,9 +173,9 @@ fn hunt(bug: Bug) -> Caught {
         tiering: only_for(&NEED_TIERING),
         disks: only_for(&NEED_DISKS),
         threads: only_for(&[Bug::IgnoreFormerJournals]),
+        corruption: only_for(&[Bug::TakeAbsenceForDeletion, Bug::TrustAbortIndex]),
         old_copies: only_for(&[Bug::TrustOldSnapshot]),
         passing_faults: Some(Switch::Off),
-        corruption: Some(Switch::Off),
         ..Options::default()
     };
     let mut caught = Caught {

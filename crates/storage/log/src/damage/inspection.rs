@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use klamm_record::{AbortedTransaction, Batch, EndTxnMarker, TxnResult};
+use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{EpochStart, Offset, ProducerId, Timestamp};
 
 use super::survey::{Bounds, Item, Survey};
@@ -91,7 +92,9 @@ impl Log {
             source,
             epochs: self.epochs.clipped(segment.base..segment.end),
             max_timestamp: segment.max_timestamp,
-            aborted: self.complete_index(segment),
+            aborted: self
+                .complete_index(segment)
+                .filter(|_| !is_planted(Bug::TrustAbortIndex)),
             is_compacted: self.is_compacted(segment),
             reading: None,
             flaws: Flaws::default(),

@@ -123,6 +123,14 @@ impl SimDisk {
         self.edit_bytes(path, position, size, |bytes| bytes.fill(0))
     }
 
+    /// Fails every read of this byte with EIO, until the byte is written again. Returns whether the file exists.
+    pub fn make_unreadable(&self, path: &Path, position: u64) -> bool {
+        let mut state = self.state.lock();
+        let file = state.resolve(path).and_then(|id| state.file_mut(id));
+        file.map(|file| file.unreadable = usize::try_from(position).ok())
+            .is_ok()
+    }
+
     fn edit_bytes(&self, path: &Path, position: u64, size: usize, edit: impl Fn(&mut [u8])) -> bool {
         let mut state = self.state.lock();
         let Ok(id) = state.resolve(path) else { return false };
@@ -288,6 +296,10 @@ impl SimFile {
 fn change(state: &mut SimState, id: NodeId, change: FileChange) -> io::Result<()> {
     let file = state.file_mut(id)?;
     let before = file.space() as u64;
+    file.unreadable.take_if(|at| match &change {
+        FileChange::Write { position, bytes } => (*position..position + bytes.len()).contains(at),
+        FileChange::Size(size) => *size <= *at,
+    });
     file.change(change);
     let after = file.space() as u64;
     state.used = (state.used + after).saturating_sub(before);
@@ -356,6 +368,13 @@ impl DiskFile for SimFile {
         let bytes = &state.file(id)?.bytes;
         let start = index(position)?.min(bytes.len());
         let count = buffer.len().min(bytes.len() - start);
+        if state
+            .file(id)?
+            .unreadable
+            .is_some_and(|at| (start..start + count).contains(&at))
+        {
+            return Err(faults::eio());
+        }
         buffer[..count].copy_from_slice(&bytes[start..start + count]);
         Ok(count)
     }

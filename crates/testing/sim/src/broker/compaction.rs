@@ -58,7 +58,7 @@ impl World {
     pub(super) fn run_compaction(&mut self, here: &Here<'_>, job: CompactionJob) {
         let result = job.within(self.compaction_space(here.broker)).run(&|_| true);
         if let Err(ReadError::Corrupt(damage)) = &result
-            && !self.files(here.replica_id()).bits_flipped
+            && !self.files(here.replica_id()).was_damaged
         {
             let what = format!("compaction finds damage at {}, but no bit was flipped", damage.offset);
             self.hold(Err(no_false_alarm(what)));

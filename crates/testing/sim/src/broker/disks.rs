@@ -143,6 +143,7 @@ impl World {
             }
             world.compact(here);
             world.schedule_retention(here);
+            world.tend(here);
         });
         self.sync_overdue(broker, process);
         // The disk may have space again for incoming moves.

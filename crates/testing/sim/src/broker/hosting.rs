@@ -54,7 +54,7 @@ impl Broker {
         match fault_of(error) {
             IoFault::Shortage => true,
             IoFault::Os(EIO) => may_fail,
-            IoFault::Os(_) | IoFault::Unknown => self.disk_state == DiskState::Broken,
+            IoFault::Os(_) | IoFault::Damage | IoFault::Unknown => self.disk_state == DiskState::Broken,
         }
     }
 
@@ -188,7 +188,7 @@ impl World {
         // Recovery flushes a log whose open segment has no flushed batch.
         files.flushed = files.flushed.max(flushed);
         files.written = end;
-        if let Some(from) = damage.filter(|_| !files.bits_flipped) {
+        if let Some(from) = damage.filter(|_| !files.was_damaged) {
             // No other fault damages data below a recovery point.
             self.hold(Err(no_false_alarm(format!(
                 "{replica_id} finds damage at offset {from} during recovery"

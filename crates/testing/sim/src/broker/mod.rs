@@ -18,6 +18,7 @@ mod moving;
 mod outbound;
 mod process;
 mod reopening;
+mod repairs;
 mod requests;
 mod retention;
 mod serving;
@@ -41,6 +42,7 @@ pub use hosted::{Asked, Here, Host, Hosted, Process, ReplicaId};
 pub use hosting::Retiring;
 pub use life::End;
 pub use moving::MoveJob;
+pub use repairs::check_intact;
 pub use requests::UNANSWERED;
 pub use retention::retention_of;
 pub use serving::{FETCH_BYTES, batches_of};
@@ -120,8 +122,12 @@ pub enum DiskState {
 pub struct Files {
     /// What is really on the disk. A starting process may know less.
     pub flushed: Offset,
-    /// Bits in the log have been flipped, so it may be damaged.
-    pub bits_flipped: bool,
+    /// A fault has damaged one of the log's files at some time.
+    pub was_damaged: bool,
+    /// No scrub has found the log whole since.
+    pub awaits_scrub: bool,
+    /// Earlier contents of the log's files, by name.
+    pub older_versions: BTreeMap<String, Vec<u8>>,
     /// The last log end offset, which outlives the process.
     pub written: Offset,
     /// The highest log end offset before a fault that may destroy acknowledged records.
@@ -231,10 +237,6 @@ impl Broker {
     /// How much of a partition is really on the disk.
     pub fn flushed(&self, partition: usize) -> Offset {
         self.files.get(&partition).map_or(Offset(0), |files| files.flushed)
-    }
-
-    pub fn has_flipped_bits(&self) -> bool {
-        self.files.values().any(|files| files.bits_flipped)
     }
 
     pub fn store_epoch(&mut self, epoch: BrokerEpoch) {

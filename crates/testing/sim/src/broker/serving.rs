@@ -100,7 +100,7 @@ impl World {
         self.storage_rng.delay(2 * MS, 30 * MS)
     }
 
-    /// Reports damage to the replica. Only a flipped bit, a failing disk or store, or an outdated pointer may
+    /// Reports damage to the replica. Only a damaged file, a failing disk or store, or an outdated pointer may
     /// make a read fail.
     pub fn read_failed(&mut self, here: &mut Here<'_>, failure: &ReadFailure) {
         let is_retriable = matches!(
@@ -121,7 +121,7 @@ impl World {
             return;
         }
         match failure.report(&here.own.named.name) {
-            Some(event @ Event::DamageFound { .. }) if self.files(here.replica_id()).bits_flipped => {
+            Some(event @ Event::ReadDamaged { .. }) if self.files(here.replica_id()).was_damaged => {
                 self.feed(here, event)
             }
             Some(_) => self.hold(Err(no_false_alarm(what()).at(here.replica_id()))),

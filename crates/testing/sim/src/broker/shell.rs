@@ -138,6 +138,8 @@ impl World {
             Effect::ReportDamage { .. } => self.report_damage(here),
             Effect::ReportDiskFailure(fault) => self.report_stop(here.replica_id(), here.host.broker_epoch, fault),
             Effect::ReportLog(report) => self.report_log(here, report),
+            // Every checkpoint looks for damage.
+            Effect::Repair => {}
             Effect::Reopen => here.own.truncations.ask(LogJob::Reopen),
             Effect::RoleChanged { role } => {
                 self.checks().role_changed(here, role);

@@ -79,7 +79,7 @@ impl Checks<'_> {
             });
             remaining.extend(end.map(|end| (broker.node, end)));
             let files = broker.files.get(&partition);
-            let is_excused = files.is_some_and(|files| files.bits_flipped || files.end_before_loss >= committed);
+            let is_excused = files.is_some_and(|files| files.was_damaged || files.end_before_loss >= committed);
             lost += usize::from(is_excused && end < Some(committed));
         }
         copies_kept(committed, &remaining, lost, ledger.copies_min)

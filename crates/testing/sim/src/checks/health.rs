@@ -28,10 +28,12 @@ impl Checks<'_> {
 
     /// Checks that all logs have the same content, from the highest log start on.
     fn logs_agree(&self, partition: usize) -> Result<(), Broken> {
-        // A flipped bit may not have been found yet if nothing has read it since.
-        let whole = self.brokers.iter().filter(|broker| !broker.has_flipped_bits());
-        let logs = whole.filter_map(|broker| Some(&broker.process.as_ref()?.hosted.get(&partition)?.log));
+        let logs = self
+            .brokers
+            .iter()
+            .filter_map(|broker| Some(&broker.process.as_ref()?.hosted.get(&partition)?.log));
         let logs: Vec<&Log> = logs.collect();
+        logs.iter().copied().try_for_each(crate::broker::check_intact)?;
         if self.ledgers[partition].is_compacted() {
             return logs.into_iter().try_for_each(|log| self.records_agree(partition, log));
         }
@@ -92,7 +94,7 @@ impl Checks<'_> {
         if partition >= self.plan.setup.partitions || is_compacted || self.ledgers[partition].has_lost_mirrored {
             return Ok(());
         }
-        for broker in self.brokers.iter().filter(|broker| !broker.has_flipped_bits()) {
+        for broker in &*self.brokers {
             let Some(own) = broker
                 .process
                 .as_ref()
@@ -109,12 +111,27 @@ impl Checks<'_> {
         Ok(())
     }
 
+    fn what_is_unrepaired(&self) -> Option<String> {
+        self.brokers.iter().find_map(|broker| {
+            let awaits_scrub = |partition| broker.files.get(partition).is_some_and(|files| files.awaits_scrub);
+            let mut hosted = broker.process.as_ref()?.hosted.iter();
+            let (partition, own) =
+                hosted.find(|(partition, own)| awaits_scrub(*partition) || own.log.needs_repair())?;
+            Some(format!(
+                "broker {}/{partition} is not repaired: {:?}",
+                broker.node,
+                own.log.damaged_segments()
+            ))
+        })
+    }
+
     pub fn what_is_missing(&self) -> Option<String> {
         let missing = (0..self.ledgers.len()).find_map(|partition| {
             let missing = self.what_a_partition_lacks(partition)?;
             Some(format!("partition {partition}: {missing}"))
         });
         missing
+            .or_else(|| self.what_is_unrepaired())
             .or_else(|| self.what_the_mirror_lacks())
             .or_else(|| self.who_waits())
             .or_else(|| self.what_groups_lack())
@@ -234,8 +251,7 @@ impl Checks<'_> {
         image.directory_targets().find_map(|(id, node, target)| {
             let broker = &self.brokers[self.broker_index(node)?];
             let has_replica = image.partition(id.topic, id.partition)?.replicas.contains(&node);
-            (has_replica && !broker.has_flipped_bits())
-                .then(|| format!("broker {node} does not move {id} to {target:?}"))
+            has_replica.then(|| format!("broker {node} does not move {id} to {target:?}"))
         })
     }
 }

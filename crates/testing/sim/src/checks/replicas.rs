@@ -66,7 +66,7 @@ impl Checks<'_> {
         match alarm {
             Alarm::DiskFailed | Alarm::Damaged { .. } => {}
             _ if excused => {}
-            Alarm::FollowerLostData { follower, .. } if self.has_flipped_bits(follower, here.partition) => {}
+            Alarm::FollowerLostData { follower, .. } if self.was_damaged(follower, here.partition) => {}
             // The follower has carried out a deletion that its new leader has missed.
             Alarm::FollowerLostData { high_watermark, .. }
                 if self.ledgers[here.partition].front.deletable() >= high_watermark.into() => {}
@@ -78,10 +78,10 @@ impl Checks<'_> {
         }
     }
 
-    fn has_flipped_bits(&self, node: NodeId, partition: usize) -> bool {
+    fn was_damaged(&self, node: NodeId, partition: usize) -> bool {
         let broker = self.brokers.iter().find(|broker| broker.node == node);
         let files = broker.and_then(|broker| broker.files.get(&partition));
-        files.is_some_and(|files| files.bits_flipped)
+        files.is_some_and(|files| files.was_damaged)
     }
 
     /// Checks a replica at the end of a step.
@@ -159,7 +159,7 @@ impl Checks<'_> {
     fn unchecked_batches(&self, here: &Here<'_>, bound: Offset) -> Result<Vec<Batch>, ReadProblem> {
         let (broker, own) = (&self.brokers[here.broker], &*here.own);
         match broker.without_faults(|| read_batches(&own.log, own.checked, 4_000, bound)) {
-            Err(ReadProblem::Damaged(_)) if self.has_flipped_bits(broker.node, here.partition) => {
+            Err(ReadProblem::Damaged(_)) if self.was_damaged(broker.node, here.partition) => {
                 let mut originals = self.ledgers[here.partition]
                     .lineage
                     .log(own.last_epoch(), own.log.log_end_offset());

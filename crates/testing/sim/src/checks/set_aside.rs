@@ -26,7 +26,7 @@ impl Checks<'_> {
         for (index, broker) in self.brokers.iter().enumerate() {
             // A faulty disk may have had the only remaining copy.
             match broker.files.get(&partition) {
-                Some(files) if files.bits_flipped => return Ok(()),
+                Some(files) if files.was_damaged => return Ok(()),
                 Some(files) => from = from.max(files.end_before_loss),
                 None => {}
             }

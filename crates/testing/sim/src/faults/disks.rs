@@ -6,12 +6,13 @@ use std::time::Duration;
 use klamm_log::Disk;
 use klamm_log::disk::read_small;
 use klamm_log::disk::sim::{Effect, Fault, Operation};
-use klamm_partition::CheckpointOffsets;
 use klamm_record::BatchHeader;
 use klamm_replication::event::DeleteRecords;
 use klamm_replication::{Event, Role};
 use klamm_types::Offset;
 
+use super::files::store_recovery_point;
+use crate::broker::ReplicaId;
 use crate::broker::{Asked, DiskState, End, Here};
 use crate::plan::{MS, Time};
 use crate::rng::Rng;
@@ -174,26 +175,20 @@ impl World {
     /// Not simulated, since nothing could detect it: damage above the recovery point, which looks like a torn write, and
     /// damage to the leader epoch of a batch at the edge of an epoch or a segment, which looks like an election.
     pub(super) fn flip_bit(&mut self, victim: usize, rng: &mut Rng) {
-        let lost = (0..self.ledgers.len()).any(|partition| self.checks().is_loss_pending(partition));
-        if self.disk_losses >= self.plan.setup.disk_losses_max || lost || !self.brokers[victim].acts() {
-            return;
-        }
-        let broker = &self.brokers[victim];
-        let Some(process) = &broker.process else {
+        let Some(partition) = self.expendable_replica(victim, rng) else {
             return;
         };
-        let hosted: Vec<usize> = process.hosted.keys().copied().collect();
-        if hosted.is_empty() {
+        let Some(own) = self.brokers[victim]
+            .process
+            .as_ref()
+            .map(|process| &process.hosted[&partition])
+        else {
             return;
-        }
-        let partition = hosted[rng.below(hosted.len() as u64) as usize];
-        let own = &process.hosted[&partition];
-        let end = own.log.flushed_offset();
-        let is_current = self.ledgers[partition].knows(own.log_epoch);
-        if own.log.failure().is_some() || process.host.waiting.contains_key(&partition) || !is_current {
-            return;
-        }
-        let disk = broker.drives[own.drive].disk.clone();
+        };
+        let (disk, end) = (
+            self.brokers[victim].drives[own.drive].disk.clone(),
+            own.log.flushed_offset(),
+        );
         let directory = &Path::new("/").join(&*own.named.name);
         let names = disk.list(directory).into_iter().flatten().map(|entry| entry.name);
         let logs: Vec<String> = names.filter(|name| name.ends_with(".log")).collect();
@@ -217,13 +212,7 @@ impl World {
         if !is_inner && (9..16).contains(&(position - start)) {
             return;
         }
-        let checkpoints = &own.data.checkpoints;
-        let checkpoint = CheckpointOffsets {
-            recovery_point: end,
-            ..checkpoints.get(own.named.id).unwrap_or_default()
-        };
-        checkpoints.update(own.named.id, checkpoint);
-        if checkpoints.write().is_err() {
+        if !store_recovery_point(own) {
             return;
         }
         let done = if rng.per_mille(700) {
@@ -234,9 +223,10 @@ impl World {
         if done {
             self.counts.damaged_leaders += u64::from(matches!(own.replica.role(), Role::Leader { .. }));
             self.counts.damaged_headers += u64::from(position < start + UNCHECKED_BYTES);
-            self.brokers[victim].files.entry(partition).or_default().bits_flipped = true;
-            self.disk_losses += 1;
-            self.counts.disk_faults += 1;
+            self.note_damage(ReplicaId {
+                broker: victim,
+                partition,
+            });
             self.say(
                 format_args!("broker {}/{partition}", victim + 1),
                 format_args!("damage in {} at byte {start}+{}", path.display(), position - start),

@@ -4,6 +4,7 @@
 mod ambush;
 mod disks;
 mod drives;
+mod files;
 mod links;
 mod moves;
 mod old_copies;
@@ -69,6 +70,7 @@ impl World {
             What::FailOpens | What::FailWrites | What::Firewall => self.begin_passing_fault(victim, &fault, rng),
             What::FlipBit => self.flip_bit(victim, rng),
             What::LoseCaches => self.lose_caches(victim, lasts, rng),
+            What::DamageFile => self.damage_file(victim, &fault, rng),
             What::OldCopy => self.roll_back(victim, &fault, rng),
             What::KillMember | What::PauseMember | What::MemberLeaves => self.trouble_member(&fault),
             What::Move => self.move_partition(self.partition_of(&fault), rng),

@@ -74,7 +74,7 @@ impl World {
         let files = broker.files.entry(partition).or_default();
         forget_content(files);
         // A log that ends below its recovery point is rightly reported as damaged.
-        files.bits_flipped = source.is_some();
+        files.was_damaged = source.is_some();
         self.counts.old_folders += u64::from(source.is_some());
         self.counts.lost_folders += u64::from(source.is_none());
         self.say_of(

@@ -35,6 +35,7 @@ impl FaultSequence {
             What::MoveDirectory | What::FailDisk => plan.setup.disks > 1,
             What::BreakDisk | What::FailSync => plan.setup.disks == 1,
             What::FailOpens | What::FailWrites | What::Firewall => plan.setup.passing_faults,
+            What::DamageFile => plan.setup.corruption,
             What::OldCopy => plan.setup.old_copies,
             _ => true,
         };
@@ -76,7 +77,7 @@ impl FaultSequence {
                 self.rng.between(300 * MS, 800 * MS)
             }
             What::Kill | What::PowerCut | What::Blackout | What::LoseCaches => self.rng.delay(30 * MS, 500 * MS),
-            What::OldCopy => self.rng.between(20 * MS, 100 * MS),
+            What::OldCopy | What::DamageFile => self.rng.between(20 * MS, 100 * MS),
             What::Pause => self.rng.between(5 * MS, 900 * MS),
             What::Isolate | What::LoseController | What::LosePeer | What::OneWay | What::Ring => {
                 self.rng.between(5 * MS, 700 * MS)

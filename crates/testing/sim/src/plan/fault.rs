@@ -78,6 +78,7 @@ whats! {
     FailDisk "fail-disk" 10 "One of a broker's disks fails, and later returns or is replaced."
     FailOpens "fail-opens" 15 "A process runs out of file descriptors for a while."
     FailWrites "fail-writes" 15 "A few writes or syncs fail on one broker or on all, and the processes keep running."
+    DamageFile "damage-file" 120 "A file of a replica is changed, shortened, deleted, unreadable or outdated."
     OldCopy "old-copy" 60 "All disks are copied. The next time, a broker restarts with old or missing files."
     Firewall "firewall" 10 "No follower can reach a broker, whose own connections still work."
 }

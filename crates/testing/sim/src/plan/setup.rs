@@ -106,7 +106,7 @@ impl Setup {
             setup.threads_max = Rng::new(seed ^ 0x74eb_0000).between(2, 4) as usize;
             setup.journal = true;
         }
-        if !setup.eager_compaction && is_on(options.corruption, seed ^ 0xf11b_0000, 100) {
+        if is_on(options.corruption, seed ^ 0xf11b_0000, 100) {
             setup.corruption = true;
             setup.spare_one_copy();
         }

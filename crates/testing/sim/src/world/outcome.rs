@@ -59,6 +59,9 @@ counts! {
     parked_fetches
     damaged_leaders
     damaged_headers
+    damaged_files
+    repaired_segments
+    filled_holes
     old_disks
     old_folders
     lost_folders

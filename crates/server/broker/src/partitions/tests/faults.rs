@@ -85,12 +85,13 @@ async fn a_leader_whose_write_fails_acknowledges_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damage_found_at_a_start_is_reported_and_refetched() {
+async fn a_lost_end_is_reported_and_refetched() {
     let (mut cluster, disks) = cluster().await;
     produce(cluster.node(0), ORDERS, "b").await.unwrap();
 
     cluster.take(1).stop().await;
-    assert!(disks[1].flip_bit(Path::new(SEGMENT), 65, 3));
+    let last_byte = disks[1].file_size(Path::new(SEGMENT)).unwrap() - 1;
+    assert!(disks[1].flip_bit(Path::new(SEGMENT), last_byte, 3));
     cluster.add(1, LastStop::Unclean).await;
     assert!(cluster.node(1).report.replicas[0].damage.is_some());
     cluster.wait_for_isr(ORDERS, &[0, 2]).await;
@@ -100,7 +101,7 @@ async fn damage_found_at_a_start_is_reported_and_refetched() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damage_found_by_a_read_is_reported_and_refetched() {
+async fn damage_found_by_a_read_is_repaired_without_a_truncation() {
     let (mut cluster, disks) = cluster().await;
     produce(cluster.node(0), ORDERS, "b").await.unwrap();
     cluster.take(1).stop().await;
@@ -109,8 +110,11 @@ async fn damage_found_by_a_read_is_reported_and_refetched() {
     // The batches are no longer in memory.
     assert!(disks[1].flip_bit(Path::new(SEGMENT), 65, 3));
     assert_eq!(refused_fetch(&cluster, 1).await, ErrorCode::KafkaStorageError);
-    cluster.wait_for_isr(ORDERS, &[0, 2]).await;
-    cluster.wait_for_isr(ORDERS, &[0, 1, 2]).await;
+    let metrics = cluster.node(1).partitions.metrics();
+    while metrics.segments_repaired.get() == 0 {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!((metrics.truncations.get(), metrics.alarms.get()), (0, 0));
     assert_eq!(read(cluster.node(1), ORDERS, 2).await, ["a", "b"]);
     cluster.stop().await;
 }

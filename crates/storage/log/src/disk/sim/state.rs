@@ -54,6 +54,8 @@ pub(super) struct FileNode {
     pub reserved: usize,
     /// What was last dropped from the page cache.
     pub dropped: Range<u64>,
+    /// The position of a bad sector.
+    pub unreadable: Option<usize>,
 }
 
 #[derive(Clone, Debug)]
