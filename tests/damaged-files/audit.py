@@ -101,7 +101,7 @@ def inspect(folder: Path, partition: Partition, ledger: Ledger) -> Problem | Non
     except wire.CorruptBatch as error:
         return Problem(Harm.UNAVAILABLE, f"a segment stays corrupt: {log} {error}")
     start = int(logs[0].stem) if logs and partition.topic == "tiered" else 0
-    if missing := [at for at, record in required(partition, ledger).items() if at >= start and stored.get(at) != record]:
+    if missing := [at for at, one in required(partition, ledger).items() if at >= start and stored.get(at) != one]:
         return Problem(Harm.UNAVAILABLE, f"a replica's files stay incomplete: {folder} lacks offset {missing[0]}")
     return None
 

@@ -55,6 +55,11 @@ class Result(NamedTuple):
 
 def spoil_batches(logs: list[Path], fault: str, chance: Random) -> str:
     """Damages a different batch in each replica of a segment."""
+    if fault == "eio":
+        # A bad sector hides its whole page, and so all of a tiny segment. Each replica therefore loses another segment.
+        names = sorted(set.intersection(*({one.name for one in log.parent.glob("*.log")} for log in logs)))
+        names.sort(key=lambda name: name != logs[0].name)
+        return ", ".join(spoil(log.with_name(name), fault, chance) for log, name in zip(logs, names, strict=False))
     places = [{batch.offsets.start: batch.place for batch in wire.batches(log.read_bytes())} for log in logs]
     shared = sorted(set.intersection(*map(set, places)))
     if len(shared) < len(logs):

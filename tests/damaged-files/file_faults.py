@@ -113,7 +113,8 @@ def inflict(path: Path, fault: str, chance: Random, history: list[Version]) -> s
     versions = [{file: content for file, content in one.items() if f"{file}/".startswith(prefix)} for one in history]
     if not (older := [number for number, version in enumerate(versions) if version and version != present]):
         return ""
-    number = chance.choice(older[-3:])
+    # The last two copies of a folder are newer than the node's last start, which makes them the hardest to detect.
+    number = chance.choice(older[-2:] if path.is_dir() else older[-3:])
     if path.is_dir():
         shutil.rmtree(path)
     for file, content in versions[number].items():

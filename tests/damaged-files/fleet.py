@@ -192,8 +192,6 @@ class Fleet:
     def command(self, line: str) -> subprocess.CompletedProcess[str]:
         bootstrap = ",".join(f"127.0.0.1:{self.kafka[node]}" for node in self.running)
         words = [str(self.binary), f"--bootstrap={bootstrap}", *line.split()]
-        if line.startswith("scrub"):
-            words.append(f"--http=127.0.0.1:{self.http[min(self.running)]}")
         output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
         done = subprocess.run(words, cwd=self.folder, input="", text=True, timeout=COMMAND_SECONDS, **output)
         self.note(f"klamm {line}: exit code {done.returncode}\n{done.stdout}")

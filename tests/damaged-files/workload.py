@@ -92,7 +92,7 @@ class Workload:
         """A key that stays, a key that the next batch overwrites, a short-lived key, and an older key's tombstone."""
         self.count += 1
         count, clock = self.count, int(time.time() * 1000) + 2
-        # Markers carry the broker's time. Every timestamp must rise, so that each batch gets an entry in the time index.
+        # Markers carry the broker's time. Every timestamp must rise, so that the time index lists each batch.
         time.sleep(0.008)
 
         def records(partition: Partition) -> list[Record]:
