@@ -126,13 +126,13 @@ def test_a_single_node_reports_lost_and_old_folders(start, tmp_path, ending):
 def test_a_young_single_node_recovers_from_a_damaged_store(start):
     cluster = start(nodes=1)
     (disk,) = cluster.nodes[1].disks()
-    until("there is a snapshot", (disk / "quorum/metadata.snapshot").exists)
+    until("there is a spare copy", (disk / "quorum/metadata.spare").exists)
     create_on(cluster, "t", [1], 1)
     write(cluster, "t", range(100))
     address = json.loads((cluster.data / "cluster.json").read_text())["nodes"][0]["grpc"]
     cluster.stop(1)
     store = disk / "quorum/raft/db"
     store.write_bytes(bytes(byte ^ 1 for byte in store.read_bytes()))
-    assert "log: cannot be read" in cluster.run(f"quorum recover --node 1 --address {address} --data-dir {disk}")
+    assert "metadata.spare" in cluster.run(f"quorum recover --node 1 --address {address} --data-dir {disk}")
     cluster.start(1)
     assert read(cluster, "t") == list(range(100))

@@ -185,7 +185,6 @@ async fn shutdown(node: &Node) {
     if let Some(running) = &running
         && running.leadership().is_some()
     {
-        maintenance::snapshot_before_shutdown(running).await;
         hand_over(running).await;
     }
     node.stopping.send_replace(true);

@@ -122,7 +122,7 @@ pub struct Node {
     data_threads: DataThreads,
     budgets: machine::Budgets,
     stop_grpc: watch::Sender<bool>,
-    /// Set on a node without the controller role.
+    /// Set on a sole controller, and on a node without the controller role.
     copy: Option<MetadataCopy>,
     /// Set on a node without the broker role; partitions have their own.
     space: Option<Arc<Space>>,

@@ -339,13 +339,8 @@ impl Starting {
             .collect()
     }
 
-    /// Keeps a copy of the metadata on a broker without a controller beside it, where a controller would keep its
-    /// store.
     fn keep_copy(&self, published: &PublishedImage) -> Option<MetadataCopy> {
-        if self.config.has_role(Role::Controller) {
-            return None;
-        }
-        let copy = MetadataCopy::new(self.quorum_folder(), published.clone());
+        let copy = MetadataCopy::new(&self.config, &self.quorum_folder(), published.clone())?;
         tokio::spawn(copy.clone().keep());
         Some(copy)
     }

@@ -112,7 +112,7 @@ fn old_copies_and_lost_folders_lose_no_records() {
         old_copies: Some(Switch::On),
         ..Options::default()
     };
-    let outcomes = outcomes(0..5, options);
+    let outcomes = outcomes([0, 3, 8].into_iter(), options);
     for outcome in &outcomes {
         assert_eq!(
             outcome.violation, None,

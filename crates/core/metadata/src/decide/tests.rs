@@ -287,8 +287,8 @@ fn clean_elections_stay_within_isr_and_elr() {
 
 #[test]
 fn elections_and_lost_records() {
-    check_scripts(include_str!("tests/elections.txt"), World::new, World::run);
-    check_scripts(include_str!("tests/lost_records.txt"), World::new, World::run);
+    check_scripts(include_str!("tests/elections.txt"), World::trusting, World::run);
+    check_scripts(include_str!("tests/lost_records.txt"), World::trusting, World::run);
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn old_copies() {
 
 #[test]
 fn passing_faults() {
-    check_scripts(include_str!("tests/passing_faults.txt"), World::new, World::run);
+    check_scripts(include_str!("tests/passing_faults.txt"), World::trusting, World::run);
 }
 
 #[test]

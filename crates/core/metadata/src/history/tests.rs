@@ -53,6 +53,7 @@ fn a_partition_tells_who_lost_it_and_for_how_long() {
     world.run("alter 2 t-0 isr=2");
     world.run("alter 2 t-0 isr=2");
     kill(&mut world, 2, 20);
+    world.run("set cluster klamm.election.wait.ms=0");
     world.run("register 2 same-boot");
     world.now = Timestamp(6_400);
     world.run("unfence 2");

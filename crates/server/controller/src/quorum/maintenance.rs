@@ -24,13 +24,11 @@ const FOLLOWER_INTERVAL: Duration = Duration::from_secs(1);
 const LEADERLESS_MAX: Duration = Duration::from_secs(3);
 /// How long the replacement of a store may take. After that, it is finished like any interrupted change.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(2);
-const LAST_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub async fn run(node: Arc<Node>, running: Running) {
     let mut tick = node.every(INTERVAL);
     let mut snapshot = Snapshot {
-        last: Instant::now(),
-        early_interval: INTERVAL / 2,
+        due: Instant::now() + node.config.timing.snapshot_interval,
     };
     let mut unfinished = Unfinished::default();
     let (mut led, mut told) = (Instant::now(), None);
@@ -85,47 +83,20 @@ async fn is_led(running: &Running, metrics: &Metrics) -> bool {
 
 /// Writes a snapshot at intervals, to lose little if the quorum is lost.
 struct Snapshot {
-    last: Instant,
-    /// A sole voter's snapshot is the only other copy of its store, so its interval starts short and then doubles.
-    early_interval: Duration,
+    due: Instant,
 }
 
 impl Snapshot {
     async fn look_after(&mut self, node: &Node, running: &Running, metrics: &Metrics) {
-        let usual = node.config.timing.snapshot_interval;
-        let interval = if is_sole_voter(metrics) {
-            self.early_interval.min(usual)
-        } else {
-            usual
-        };
-        if self.last.elapsed() >= interval && metrics.last_applied > metrics.snapshot {
-            self.last = Instant::now();
-            self.early_interval = interval.saturating_mul(2);
+        if Instant::now() < self.due {
+            return;
+        }
+        self.due = Instant::now() + node.config.timing.snapshot_interval;
+        if metrics.last_applied > metrics.snapshot {
             // If it fails, Raft has stopped, which is handled elsewhere.
             drop(running.raft.trigger().snapshot().await);
         }
     }
-}
-
-/// A sole voter leaves a complete snapshot, from which its quorum can be rebuilt if the store is damaged.
-pub async fn snapshot_before_shutdown(running: &Running) {
-    let mut watched = running.raft.metrics();
-    let metrics = watched.borrow_watched().clone();
-    let written = async {
-        // Raft ignores the request while it builds an earlier snapshot.
-        while watched.borrow_watched().snapshot < metrics.last_applied {
-            if running.raft.trigger().snapshot().await.is_err() || watched.changed().await.is_err() {
-                return;
-            }
-        }
-    };
-    if is_sole_voter(&metrics) && timeout(LAST_SNAPSHOT_TIMEOUT, written).await.is_err() {
-        tracing::info!("stopping without a final snapshot of the metadata");
-    }
-}
-
-fn is_sole_voter(metrics: &Metrics) -> bool {
-    metrics.membership_config.voter_ids().count() == 1
 }
 
 /// Records when each member last had the whole log.

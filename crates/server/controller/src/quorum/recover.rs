@@ -26,8 +26,8 @@ use super::backup::{Backup, BackupError};
 use crate::raft::machine::leader_term;
 use crate::raft::snapshot::{self, EntryError, RAFT_ID_LIMIT, SnapshotError, State};
 use crate::raft::{Entry, LeaderId, LogId, Member, Membership, RaftId, StoredMembership, Vote};
-use crate::store::{self, Identity, KeptLog, StoreError};
-use crate::system::{now_millis, private_folder};
+use crate::store::{self, Identity, KeptLog, StoreError, codec};
+use crate::system::{now_millis, private_folder, replace_file};
 
 /// How much leader epochs are raised: far more than a leader changes within one snapshot interval.
 const LEADER_EPOCH_MARGIN: u16 = 1_000;
@@ -37,6 +37,11 @@ const PRODUCER_ID_MARGIN: i64 = 1_000_000_000;
 const PRODUCER_IDS_PER_MS: i64 = 1_000;
 const INDEX_MARGIN: u64 = 1_000_000_000;
 const TERM_MARGIN: u64 = 1_000;
+
+/// The copy of the metadata on a node without the controller role.
+pub const BROKER_COPY_FILE: &str = snapshot::SNAPSHOT_FILE;
+/// The copy of the metadata beside a sole controller's store.
+pub const SPARE_FILE: &str = "metadata.spare";
 
 /// What would be built. Nothing has been written yet.
 #[derive(Clone, Debug)]
@@ -232,8 +237,37 @@ impl fmt::Display for Plan {
     }
 }
 
-/// The state of the newest snapshot after the log entries that follow it.
+/// The newest metadata in the folder. The spare copy lacks the quorum's members, so it counts only if it is newer than
+/// the remains of the store.
 pub(super) fn newest(folder: &Path) -> Result<(Source, State), RecoverError> {
+    let stored = newest_in_store(folder);
+    let reached = match &stored {
+        Ok((_, state)) => order(state),
+        Err(RecoverError::NoSnapshot { .. }) => (0, 0),
+        Err(RecoverError::Unreadable(error)) if error.is_damage() => (0, 0),
+        Err(_) => return stored,
+    };
+    let path = folder.join(SPARE_FILE);
+    match snapshot::read_file(&path) {
+        Ok(Some((state, _))) if order(&state) > reached => {
+            let last_index = state.image.applied_index();
+            let source = Source {
+                snapshot: Some((path, last_index)),
+                log: LogSource::Apart,
+                last_index,
+            };
+            Ok((source, state))
+        }
+        Ok(_) => stored,
+        Err(error) => {
+            tracing::warn!(path = %path.display(), %error, "the spare copy of the metadata cannot be read");
+            stored
+        }
+    }
+}
+
+/// The state of the newest snapshot after the log entries that follow it.
+fn newest_in_store(folder: &Path) -> Result<(Source, State), RecoverError> {
     let log = store::read_log(folder)?;
     let (snapshot, mut state) = match newest_snapshot(folder) {
         Ok((path, state)) => (Some((path, state.image.applied_index())), state),
@@ -400,17 +434,16 @@ fn raise_image(mut image: Image, applied: LogId) -> Result<Image, ApplyError> {
     Ok(image)
 }
 
-/// Replaces the copy of the metadata that a node without the controller role keeps in `folder`, in case the quorum is
-/// lost. Blocking.
-pub fn write_snapshot(folder: &Path, image: &Image) -> io::Result<()> {
+/// Replaces the copy of the metadata that a node keeps at `path`, in case the quorum is lost. Blocking.
+pub fn write_snapshot(path: &Path, image: &Image) -> io::Result<()> {
     let state = State {
         image: image.clone(),
         ..State::default()
     };
-    snapshot::write(folder, &state.encode())
+    replace_file(path, &codec::seal(&state.encode()))
 }
 
-/// The copy of the metadata in `folder`, if there is one. Blocking.
-pub fn read_snapshot(folder: &Path) -> Result<Option<Image>, SnapshotError> {
-    Ok(snapshot::read(folder)?.map(|(state, _)| state.image))
+/// The copy of the metadata at `path`, if there is one. Blocking.
+pub fn read_snapshot(path: &Path) -> Result<Option<Image>, SnapshotError> {
+    Ok(snapshot::read_file(path)?.map(|(state, _)| state.image))
 }

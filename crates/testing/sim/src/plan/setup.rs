@@ -95,7 +95,7 @@ impl Setup {
         setup.backoff = setup.sharing && is_on(options.backoff, seed ^ 0xbac0_0000, 400);
         setup.key_order = setup.sharing && is_on(options.key_order, seed ^ 0x04de_0000, 400);
         setup.streams = is_on(options.streams, seed ^ 0x573d_0000, 125);
-        setup.groups = setup.groups.max(usize::from(setup.streams));
+        setup.groups = setup.groups.max(usize::from(setup.streams || setup.sharing));
         if is_on(options.tiering, seed ^ 0x71e9_0000, 167) {
             setup.add_bucket(&mut Rng::new(seed ^ 0xb0c4_0000));
         }
@@ -179,7 +179,6 @@ impl Setup {
             disks: 1,
             threads_max: 1,
         };
-        setup.groups = setup.groups.max(usize::from(setup.sharing));
         if setup.moves {
             setup.brokers = [4, 5, 5][rng.below(3) as usize];
             setup.self_healing = setup.disk_losses_max > 0 || rng.per_mille(300);

@@ -9,8 +9,8 @@ use crate::feature::OPERATIONS_LEVEL;
 
 #[test]
 fn moves_and_recoveries_that_missed_them() {
-    check_scripts(include_str!("moves.txt"), World::new, World::run);
-    check_scripts(include_str!("moved_logs.txt"), World::new, World::run);
+    check_scripts(include_str!("moves.txt"), World::trusting, World::run);
+    check_scripts(include_str!("moved_logs.txt"), World::trusting, World::run);
 }
 
 #[test]

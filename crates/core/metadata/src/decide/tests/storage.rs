@@ -34,8 +34,8 @@ fn assert_survives_a_snapshot(image: &Image) {
 
 #[test]
 fn disks_and_tiers() {
-    check_scripts(include_str!("disks.txt"), World::new, World::run);
-    check_scripts(include_str!("tiers.txt"), World::new, World::run);
+    check_scripts(include_str!("disks.txt"), World::trusting, World::run);
+    check_scripts(include_str!("tiers.txt"), World::trusting, World::run);
 }
 
 #[test]

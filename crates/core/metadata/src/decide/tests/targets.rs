@@ -47,7 +47,7 @@ fn run(world: &mut World, line: &str) -> Vec<String> {
 
 #[test]
 fn configured_replication_holds_whatever_the_state_of_the_brokers() {
-    check_scripts(include_str!("targets.txt"), World::new, run);
+    check_scripts(include_str!("targets.txt"), World::trusting, run);
 }
 
 #[test]

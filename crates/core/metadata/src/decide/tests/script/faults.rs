@@ -1,13 +1,27 @@
 //! The commands for stopped replicas, log reports and their explanations.
 
 use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::requests as r;
 use klamm_metadata_records::requests::controller_request::Request;
 
 use super::{Arguments, World, directory_id, outcome};
 use crate::decide::end_wait;
+use crate::image::{Resource, config_message};
 
 impl World {
+    /// A cluster that does not compare the logs of restarted replicas, for scripts about eligibility itself.
+    pub fn trusting() -> World {
+        let mut world = World::new();
+        let setting = config_message(
+            &Resource::ClusterDefaults,
+            "klamm.election.wait.ms",
+            Some("0".to_owned()),
+        );
+        assert!(world.image.apply(&crate::record(Record::Config(setting))).is_ok());
+        world
+    }
+
     /// `stop BROKER t-0`, `report BROKER t-0 end=N [last=EPOCH] [overdue|contains|objects]`, `wait minutes=N`,
     /// `timeout` (of the elections that wait for logs) or `doctor`.
     pub(super) fn fault_command(&mut self, arguments: &Arguments<'_>) -> Vec<String> {
