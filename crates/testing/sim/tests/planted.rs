@@ -99,9 +99,10 @@ const NEED_TIERING: [Bug; 5] = [
 const NEED_DISKS: [Bug; 2] = [Bug::SwitchToUnsyncedCopy, Bug::ResumeUnansweredSwitch];
 /// The first seeds that catch the rare bugs, from the table that this test prints. The search begins there and wraps
 /// around, so an outdated entry only costs time.
-const LATE_SEEDS: [(Bug, u64); 11] = [
+const LATE_SEEDS: [(Bug, u64); 12] = [
     (Bug::LeadOnAfterFailedAppend, 246),
     (Bug::TrustEmptyDirectory, 38),
+    (Bug::TrustOldSnapshot, 15),
     (Bug::TrustPageCache, 53),
     (Bug::AcceptLateCopy, 33),
     (Bug::PromoteAtZeroLag, 93),
