@@ -37,7 +37,9 @@ def node(start, bucket):
 def test_a_restored_topic_keeps_its_records_unless_it_gets_a_retention(node):
     assert node.attempt("backup restore orders --as rescued retention.sm=1").returncode == 2
     for options in "--dry-run", "":
-        assert f"topic alter rescued retention.ms={HOUR_MS}" in node.run(f"backup restore orders --as rescued {options}")
+        assert f"topic alter rescued retention.ms={HOUR_MS}" in node.run(
+            f"backup restore orders --as rescued {options}"
+        )
     node.run("backup restore orders --as limited --config retention.ms=1s")
     wait_until_expired(node, "limited")
     assert read(node, "rescued") == list(range(10))

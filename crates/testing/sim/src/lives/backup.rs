@@ -140,7 +140,7 @@ impl Cluster {
             );
             let mut packs = Packs(packer, Vec::new());
             for order in all.remove(&broker).unwrap_or_default() {
-                match self.upload(&order, uploading.round(), &mut packs, around) {
+                match self.upload(&order, &uploading, &mut packs, around) {
                     Ok(entry) => uploading.add(order.partition, entry),
                     Err(error) => failure = Some(error.to_string()),
                 }
@@ -161,11 +161,12 @@ impl Cluster {
     fn upload(
         &self,
         order: &Order,
-        round: u64,
+        uploading: &Uploading,
         packs: &mut Packs,
         around: &mut Surroundings,
     ) -> Result<Entry, StoreError> {
         let partition = order.partition;
+        let round = uploading.round();
         let log = self
             .logs
             .get(&partition)
@@ -204,7 +205,7 @@ impl Cluster {
                 packs.add(Content::Data, &built.bytes)
             } else {
                 let key = Folder {
-                    generation: self.root().generation,
+                    generation: uploading.generation(),
                     partition,
                 }
                 .data(round, around.rng.number());
