@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use klamm_broker::backend::{
-    Backend, Backups, Groups, LocalNode, Metadata, Mirrors, Producers, Quorum, Records, Shares, Transactions,
+    Backend, Backups, Groups, LocalNode, Metadata, Mirrors, Producers, Quorum, Records, Scrub, Shares, Transactions,
 };
 use klamm_broker::connection_limit::ConnectionLimit;
 use klamm_broker::memory::{Lease, ResponseMemory};
@@ -298,6 +298,10 @@ impl Client {
 
     pub fn backups(&self) -> Option<Arc<dyn Backups>> {
         self.shared.backend.backups()
+    }
+
+    pub fn scrub(&self) -> Option<&dyn Scrub> {
+        self.shared.backend.scrub()
     }
 
     pub fn quorum(&self) -> &dyn Quorum {

@@ -45,7 +45,7 @@ mod tests;
 #[cfg(test)]
 mod transaction_tests;
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_coordinator::call::ListGroups;
@@ -57,7 +57,7 @@ use klamm_types::{ErrorCode, NodeId, TopicPartition};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc, watch};
 
-use crate::backend::{Backups, ShareActivities, TransactionalOffsets};
+use crate::backend::{ShareActivities, TransactionalOffsets};
 use crate::controllers::Controllers;
 use crate::partitions::Partitions;
 use crate::producer_ids::ProducerIds;

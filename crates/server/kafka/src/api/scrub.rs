@@ -169,7 +169,7 @@ fn own_partition(client: &Client, name: &str, partition: PartitionId) -> Result<
     let state = image
         .partition(topic, partition)
         .ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    if !state.replicas.contains(&client.node_id()) {
+    if !state.replicas.contains(&client.local_node().node_id()) {
         return Err(ErrorCode::ReplicaNotAvailable.into());
     }
     Ok(TopicPartition { topic, partition })

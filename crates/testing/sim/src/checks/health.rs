@@ -245,11 +245,10 @@ impl Checks<'_> {
         (self.counts.promotions + self.counts.failovers == 0).then(|| format!("the mirror is not promoted: {topic:?}"))
     }
 
-    /// Describes a move that has not ended. A damaged log cannot be copied until a read has found the damage.
+    /// Describes a move that has not ended.
     pub fn find_unfinished_directory_move(&self) -> Option<String> {
         let image = self.controller.image();
         image.directory_targets().find_map(|(id, node, target)| {
-            let broker = &self.brokers[self.broker_index(node)?];
             let has_replica = image.partition(id.topic, id.partition)?.replicas.contains(&node);
             has_replica.then(|| format!("broker {node} does not move {id} to {target:?}"))
         })

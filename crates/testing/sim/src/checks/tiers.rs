@@ -204,7 +204,8 @@ impl Checks<'_> {
 
     /// Every replica knows a tiered batch's leader epoch, and has either the same batch or none.
     fn replicas_agree(&self, partition: usize, batch: &Batch) -> Result<(), Broken> {
-        for own in whole.filter_map(|broker| broker.process.as_ref()?.hosted.get(&partition)) {
+        let brokers = self.brokers.iter();
+        for own in brokers.filter_map(|broker| broker.process.as_ref()?.hosted.get(&partition)) {
             let (base, epoch) = (batch.base_offset(), epoch_at(own, batch.last_offset()));
             // Only a leader replaces epochs that a failing disk has not stored.
             if epoch != Some(batch.leader_epoch()) && (epoch.is_some() || self.counts.disk_faults == 0) {

@@ -21,7 +21,7 @@ use tonic::service::Routes;
 pub use super::asking::*;
 pub use super::orders::*;
 pub use super::storage::Storage;
-use crate::coordinator::{PeerService, Started};
+use crate::coordinator::Started;
 use crate::data_threads::DataThreads;
 use crate::grpc::kafka::FrontEnd;
 use crate::grpc::{self, NodeTls};
