@@ -293,7 +293,7 @@ impl Log {
         file.store(&*self.disk, &self.dir).inspect_err(|_| file.list = before)
     }
 
-    /// Lists segments that have replaced others. If the write fails, the next start takes them as it finds them.
+    /// Lists segments that have replaced others. If the write fails, a later one lists them.
     pub(crate) fn list_replacements(&self, segments: &[Segment]) {
         let mut file = self.shared.list.lock();
         for segment in segments {

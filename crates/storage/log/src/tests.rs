@@ -138,9 +138,11 @@ pub fn read_all(log: &Log, offset: i64, max_bytes: usize) -> Vec<Batch> {
     batches
 }
 
+/// The files of the log, except for its segment list.
 pub fn names(disk: &SimDisk) -> Vec<String> {
     let entries = crate::Disk::list(disk, Path::new("/topic-0")).unwrap();
-    entries.into_iter().map(|entry| entry.name).collect()
+    let names = entries.into_iter().map(|entry| entry.name);
+    names.filter(|name| name != crate::SEGMENT_LIST_FILE).collect()
 }
 
 /// The batch file of the first segment, opened as a reader opens it.

@@ -36,7 +36,7 @@ impl Log {
         let shared = Arc::clone(&self.shared);
         // A flush must not list the old segments again, nor sync a new file in place of an old one.
         let _guard = shared.lock_syncs();
-        self.store_list(|list| list.segments.retain(|base, _| !offsets.contains(base)))?;
+        // The old entries stay in the list until the end, so that a power cut never hides the damage.
         let new = std::mem::take(&mut rebuilt.new);
         let count = new.len();
         if let Err(error) = self.swap(place, new, &rebuilt) {

@@ -160,9 +160,9 @@ fn one_flush_covers_all_that_was_written_before_it() {
     assert_eq!(log.flush().unwrap(), 1);
     assert_eq!((log.flushed_offset(), log.start_flush().is_none()), (Offset(3), true));
 
-    // Three segments: two closed with two indexes each, the open one, the epochs and their directory, the directory.
+    // Two closed segments with two indexes each, the open one, the directory, and two small files with their directory.
     append_some(&mut log, 1, 7, 230);
-    assert_eq!((bases(&log).len(), log.flush().unwrap()), (3, 2 * 3 + 1 + 2 + 1));
+    assert_eq!((bases(&log).len(), log.flush().unwrap()), (3, 2 * 3 + 1 + 1 + 2 * 2));
     append_some(&mut log, 1, 1, 10);
     assert_eq!(log.flush().unwrap(), 1);
 }

@@ -172,7 +172,7 @@ fn a_failed_flush_is_never_tried_again() {
 }
 
 #[test]
-fn a_disk_that_cannot_be_read_is_told_apart_from_damage() {
+fn a_read_that_fails_once_is_no_damage() {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk);
     let batches = append_some(&mut log, 1, 20, 100);
@@ -181,14 +181,13 @@ fn a_disk_that_cannot_be_read_is_told_apart_from_damage() {
         Ok(crate::Read::Cold(job)) => job.run().unwrap_err(),
         other => other.unwrap_err(),
     };
-    assert!(matches!(error, ReadError::Disk(_)), "{error:?}");
+    assert!(matches!(error, ReadError::Corrupt(_)), "{error:?}");
+    assert!(!log.note_finding(log.start_inspection().unwrap().run().unwrap()));
     assert_eq!(read_all(&log, 0, 1000), batches);
-    disk.inject(Fault::next(Operation::Read, "", Effect::Io));
+    disk.inject(Fault::next(Operation::Read, ".log", Effect::Io));
     assert!(log.offset_for_timestamp(Timestamp(3)).run().is_err());
     disk.kill();
     disk.inject(Fault::next(Operation::Read, ".log", Effect::Io));
-    let opened = crate::Log::open(std::sync::Arc::new(disk.clone()), &dir(), config(), unclean(0));
-    assert!(opened.is_err());
     let (log, _) = open(&disk);
     assert_eq!(read_all(&log, 0, 1000), batches);
 }

@@ -27,7 +27,8 @@ fn a_damaged_epoch_reaches_neither_a_reader_nor_the_epochs_of_the_log() {
         let (log, _, batches) = with_flipped_bit(15, bit, clean(40));
         assert_eq!(read_all(&log, 0, 5000), batches);
         let (log, recovery, _) = with_flipped_bit(15, bit, unclean(40));
-        assert_eq!(recovery.damage.unwrap().offset, Offset(16));
+        assert!(recovery.damage.is_none() && log.needs_repair());
+        assert_eq!(read_all(&log, 0, 5000), batches);
         assert_eq!(log.last_epoch(), Some(LeaderEpoch(5)));
     }
 }

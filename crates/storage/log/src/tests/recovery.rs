@@ -145,14 +145,11 @@ fn a_flipped_bit_is_cut_above_and_reported_below_the_recovery_point() {
         }
 
         let (mut log, recovery) = open_with(&below, config(), unclean(20));
-        let damage = recovery.damage.unwrap();
-        assert_eq!((damage.segment, recovery.torn_tail), (Offset(LAST_BASE), None));
-        let end = Offset(17);
-        assert_eq!(damage.offset, end);
-        // Nothing is truncated, everything below the damage can be read, and appends are refused.
+        assert_eq!((recovery.damage, recovery.torn_tail), (None, None), "byte {at}");
         assert_eq!(below.file_size(&last_log()), Some(size(&batches[15..])));
-        assert_eq!((log.failure(), log.log_end_offset()), (Some(Failure::Damaged), end));
-        assert!(log.append(&[batch(end.0, 9, 1, 1)], NOW).is_err());
+        let hole = (!(12..16).contains(&at)).then_some(Offset(17)..Offset(18));
+        assert_eq!((log.needs_repair(), log.hole_at(Offset(17))), (true, hole));
+        assert_eq!(read_all(&log, 18, 1000), batches[18..]);
         assert_eq!(log.truncate_to(Offset(17)).unwrap(), Offset(17));
         assert_eq!(log.failure(), None);
         goes_on(log, &batches[..17]);
@@ -183,6 +180,7 @@ fn a_gap_between_segments_is_damage_below_and_a_cut_above_the_recovery_point() {
     let (disk, batches) = flushed_log();
     disk.remove_file(&segment_path(9, ".log")).unwrap();
     let above = SimDisk::from_state(disk.state());
+    above.remove_file(&dir().join(crate::SEGMENT_LIST_FILE)).unwrap();
     let (log, recovery) = open_with(&above, config(), unclean(9));
     let gap = DamageKind::Gap {
         expected: Offset(9),
@@ -190,13 +188,15 @@ fn a_gap_between_segments_is_damage_below_and_a_cut_above_the_recovery_point() {
     };
     assert_eq!(
         recovery.torn_tail.map(|torn_tail| (torn_tail.from, torn_tail.cause)),
-        Some((Offset(9), gap.clone()))
+        Some((Offset(9), gap))
     );
     goes_on(log, &batches[..9]);
 
     let (mut log, recovery) = open_with(&disk, config(), unclean(20));
-    let damage = recovery.damage.unwrap();
-    assert_eq!((damage.offset, damage.kind), (Offset(9), gap));
+    assert_eq!(
+        (recovery.damage, log.hole_at(Offset(9))),
+        (None, Some(Offset(9)..Offset(12)))
+    );
     assert!(disk.file_size(&last_log()).is_some());
     log.truncate_to(Offset(9)).unwrap();
     assert_eq!(disk.file_size(&last_log()), None);
@@ -253,6 +253,8 @@ fn a_log_shorter_than_its_recovery_point_is_damaged() {
 #[test]
 fn caches_that_are_missing_or_broken_are_rebuilt() {
     let (disk, batches) = flushed_log();
+    // Without the list, nothing vouches for the transaction indexes.
+    disk.remove_file(&dir().join(crate::SEGMENT_LIST_FILE)).unwrap();
     let whole = names(&disk);
     let broken: Vec<(&str, Rebuilt)> = vec![
         (

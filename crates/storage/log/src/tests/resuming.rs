@@ -46,7 +46,7 @@ fn neither_recovery_nor_a_later_truncation_reads_below_the_point() {
         let disk = SimDisk::new();
         let (_, batches) = stored(&disk);
         let (mut log, recovery) = restart_with_flipped_bit(&disk, recovery_point);
-        assert_eq!((recovery.damage, recovery.torn_tail), (None, None));
+        assert_eq!((log.needs_repair(), recovery.torn_tail), (false, None));
         assert_eq!(recovery.producer_snapshot.unwrap().bytes, "producers");
         assert_eq!(recovery.replay.begins_at(), Offset(BELOW));
         assert_eq!(log.epochs(), epochs_of(&batches));
@@ -79,8 +79,8 @@ fn a_point_that_does_not_fit_is_removed_and_the_segment_is_read() {
     for change in changes {
         let disk = SimDisk::new();
         change(&disk, &mut stored(&disk).0);
-        let (_, recovery) = restart_with_flipped_bit(&disk, BELOW);
-        assert_eq!(recovery.damage.unwrap().offset, Offset(0));
+        let (log, _) = restart_with_flipped_bit(&disk, BELOW);
+        assert!(log.hole_at(Offset(0)).is_some());
         assert_eq!(disk.file_size(&dir().join(Synced.file())), None);
     }
 }

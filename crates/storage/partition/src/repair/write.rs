@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use klamm_log::{AbortedLookup, ChangeError, Log, Rebuild, Replay};
+use klamm_log::{AbortedLookup, ChangeError, DamagedSegment, Log, Rebuild, Replay};
 use klamm_record::{Batch, EndTxnMarker, MarkerBatch, TxnResult};
 use klamm_replication::repair::{KnownOutcomes, LostMarker, Outcomes};
 use klamm_replication::{ProducerTable, Replica};
@@ -50,6 +50,11 @@ pub(super) fn carry_out(
     let mut started = started?.ok_or(Obstacle::Changed)?;
     if !site.has_room(started.rebuild.size_bytes()) {
         return Err(Obstacle::NoRoom(started.rebuild.size_bytes()));
+    }
+    // The transactions in a segment are only known once the earlier segments can be read.
+    let is_earlier = |other: &DamagedSegment| other.offsets.start < plan.offsets.start;
+    if give_up.is_preview && situation.damaged.iter().any(is_earlier) {
+        return Ok(());
     }
     let mut keeps_index = !started.rebuild.has_wrong_aborts();
     let mut markers = Markers::new();

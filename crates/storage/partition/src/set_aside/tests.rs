@@ -149,7 +149,7 @@ fn the_batches_behind_damage_are_kept_until_they_are_discarded() {
     bytes[plain(0).size() + 9] ^= 1;
     std::fs::write(&segment, bytes).unwrap();
     let mut stage = Stage::open(Arc::new(RealDisk), path, Some(Offset(3)));
-    assert_eq!(stage.log.log_end_offset(), Offset(1));
+    assert_eq!(stage.log.hole_at(Offset(1)), Some(Offset(1)..Offset(2)));
     stage.truncate(Truncation::To(Offset(1)), ALL).unwrap();
     assert_eq!(stage.saved(), [2, 3, 4, 5]);
     let entry = list(&RealDisk, path).unwrap().remove(0);

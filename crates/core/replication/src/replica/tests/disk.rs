@@ -4,8 +4,8 @@ use klamm_types::{BrokerEpoch, ErrorCode, HighWatermark, LeaderEpoch, LogStartOf
 
 use super::{Stage, completions, failed, flush, plain, restart, subscribed, truncated};
 use crate::{
-    Acks, Alarm, AppendId, Durability, Effect, Event, FlushId, IoFault, OpenedLog, ProducerTable, PushFailure, Role,
-    SubscriptionNumber, event,
+    Acks, Alarm, AppendId, Durability, Effect, Event, FlushId, IoFault, OpenedLog, ProducerTable, PushFailure,
+    ReplaceReason, Role, SubscriptionNumber, event,
 };
 
 #[test]
@@ -101,16 +101,40 @@ fn a_recovery_does_not_hide_known_damage() {
 }
 
 #[test]
+fn a_leader_has_damage_repaired_and_hands_over_once_if_a_reader_keeps_waiting() {
+    let mut stage = Stage::with_log(10, 8);
+    stage.lead(5);
+    let handover = Effect::AskToBeReplaced {
+        leader_epoch: LeaderEpoch(5),
+        reason: ReplaceReason::Damage,
+    };
+    for attempt in 0..5 {
+        let effects = stage.step(Event::PushFailed(event::PushFailed {
+            follower: NodeId(2),
+            subscription: SubscriptionNumber(1),
+            failure: PushFailure::Damaged { from: Offset(6) },
+        }));
+        assert_eq!(
+            (&effects[0], effects.contains(&handover)),
+            (&Effect::Repair, attempt == 2)
+        );
+        stage.pass(600);
+    }
+    assert_eq!(
+        stage.replica.role(),
+        Role::Leader {
+            leader_epoch: LeaderEpoch(5)
+        }
+    );
+}
+
+#[test]
 fn damage_is_reported_and_refetched_once_the_replica_counts_for_nothing() {
     let mut stage = Stage::with_log(10, 8);
     stage.lead(5);
     stage.produce(1, plain(1), Acks::All);
     stage.written(1);
-    let effects = stage.step(Event::PushFailed(event::PushFailed {
-        follower: NodeId(2),
-        subscription: SubscriptionNumber(1),
-        failure: PushFailure::Damaged { from: Offset(6) },
-    }));
+    let effects = stage.step(Event::DamageFound { from: Offset(6) });
     assert_eq!(effects[0], Effect::Raise(Alarm::Damaged { from: Offset(6) }));
     assert_eq!(
         completions(&effects),

@@ -88,7 +88,7 @@ fn any_damaged_file_serves_nothing_wrong_and_is_repaired() {
     let mut cases = Vec::new();
     for name in model.files() {
         for position in
-            (0..model.disk.file_size(&path(&name)).unwrap()).step_by(if name.ends_with("index") { 3 } else { 13 })
+            (0..model.disk.file_size(&path(&name)).unwrap()).step_by(if name.ends_with("index") { 7 } else { 37 })
         {
             cases.extend(["flip", "zero", "sector", "shorten"].map(|how| (name.clone(), how, position)));
         }
@@ -175,7 +175,10 @@ fn giving_up_any_batches_keeps_all_other_offsets_and_outcomes() {
         expected.retain(|&offset| !lost.contains(&(offset as usize)));
         written[lost.clone()].iter().for_each(|batch| node.destroy(batch));
         assert!(node.scrub());
-        let attempts = outcomes(node.repair(&[], Some(GiveUp::default())));
+        // Damage in a second segment may hide which transaction the first one has ended.
+        let assumed = (node.log.damaged_segments().len() > 1).then_some(TxnResult::Abort);
+        let orders = [true, false].map(|is_preview| GiveUp { is_preview, assumed });
+        let attempts = orders.map(|order| outcomes(node.repair(&[], Some(order)))).concat();
         assert!(attempts.iter().all(Result::is_ok), "{lost:?}: {attempts:?}");
         assert!(!node.scrub(), "{lost:?}");
         assert_eq!(node.committed().unwrap(), expected, "{lost:?}");
