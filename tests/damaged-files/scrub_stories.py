@@ -86,7 +86,8 @@ def give_up(fleet: Fleet) -> None:
     fleet.start(*fleet.ids)
     assert fleet.command("scrub run").returncode, "the scrub passes although a batch has no intact copy"
     assert fleet.command("doctor").returncode, "doctor passes although a batch has no intact copy"
-    assert fleet.command(GIVE_UP.removesuffix(" --yes")).returncode, "give-up needs no confirmation"
+    assert f"offsets {lost[0]} to {lost[-1]}" in fleet.run(f"{GIVE_UP} --dry-run")
+    assert fleet.command("scrub status").returncode, "a dry run has removed the damage"
     for node in fleet.ids[2:]:
         fleet.stop(node)
         assert fleet.command(GIVE_UP).returncode, "give-up passes while a replica is down"

@@ -107,6 +107,24 @@ fn a_careless_operator_destroys_no_records() {
 }
 
 #[test]
+fn damaged_files_are_repaired() {
+    let options = Options {
+        corruption: Some(Switch::On),
+        ..Options::default()
+    };
+    let outcomes = outcomes([0, 2, 3].into_iter(), options);
+    for outcome in &outcomes {
+        assert_eq!(
+            outcome.violation, None,
+            "seed {} with --corruption on",
+            outcome.plan.seed
+        );
+    }
+    assert!(outcomes.iter().any(|outcome| outcome.counts.damaged_files > 0));
+    assert!(outcomes.iter().any(|outcome| outcome.counts.filled_holes > 0));
+}
+
+#[test]
 fn old_copies_and_lost_folders_lose_no_records() {
     let options = Options {
         old_copies: Some(Switch::On),

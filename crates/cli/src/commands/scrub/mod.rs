@@ -3,6 +3,7 @@
 mod give_up;
 
 use std::collections::BTreeMap;
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
@@ -55,7 +56,7 @@ struct Report<'a> {
     gaps: Vec<String>,
 }
 
-pub async fn run(common: &Common, command: Command) -> Result<(), Failure> {
+pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
     let admin = connect(common).await?.admin();
     match command {
         Command::Status(scope) => Report::fetch(&admin, &scope).await?.print(common),
@@ -65,7 +66,8 @@ pub async fn run(common: &Common, command: Command) -> Result<(), Failure> {
             report.print(common)
         }
         Command::GiveUp(args) => give_up::run(common, &admin, &args).await,
-    }
+    }?;
+    Ok(ExitCode::SUCCESS)
 }
 
 impl<'a> Report<'a> {

@@ -94,7 +94,7 @@ impl Checks<'_> {
         if partition >= self.plan.setup.partitions || is_compacted || self.ledgers[partition].has_lost_mirrored {
             return Ok(());
         }
-        for broker in &*self.brokers {
+        for broker in self.brokers {
             let Some(own) = broker
                 .process
                 .as_ref()
