@@ -148,6 +148,10 @@ impl Log {
         if finding.revision != self.shared.revision() || !Arc::ptr_eq(&segment.files, &finding.files) {
             return false;
         }
+        if segment.end <= self.flushed && finding.fills_holes_of(segment) {
+            segment.end_reservation();
+            segment.files.release();
+        }
         let severity = finding.apply(segment);
         if severity >= Severity::Damaged
             && let Err(error) = self.store_list(|list| list.damaged.extend([(segment.base, severity)]))

@@ -263,7 +263,10 @@ impl Opening {
             Ordering::Less => listed.end == segment.end,
             Ordering::Greater => false,
         });
-        !contradicts && next.is_none_or(|next| next == segment.end)
+        let first = listed.and_then(|listed| listed.first_checksum);
+        !contradicts
+            && first.is_none_or(|first| segment.first_checksum == Some(first))
+            && next.is_none_or(|next| next == segment.end)
     }
 
     fn scan_one(&mut self, base: Offset, next: Option<Offset>) -> Result<Option<Stop>, DiskError> {

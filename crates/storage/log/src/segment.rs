@@ -38,6 +38,8 @@ pub(crate) struct Segment {
     pub max_timestamp_offset: Offset,
     /// The timestamp of the first batch, from which the age of the segment is counted.
     pub first_timestamp: Timestamp,
+    /// The checksum of the first batch, if it is known. It tells the file from that of another log.
+    pub first_checksum: Option<u32>,
     /// When the first batch was appended in this run of the process, for batches without timestamps.
     pub opened_at: Timestamp,
     /// The index files of this closed segment are on the disk. Set by the flush that synced them.
@@ -58,6 +60,7 @@ impl Segment {
             max_timestamp: Timestamp::NONE,
             max_timestamp_offset: base,
             first_timestamp: Timestamp::NONE,
+            first_checksum: None,
             opened_at: Timestamp::NONE,
             indexes_durable: Arc::new(AtomicBool::new(false)),
         }
@@ -102,6 +105,7 @@ impl Segment {
         }
         if self.size == 0 {
             self.first_timestamp = latest;
+            self.first_checksum = Some(header.crc);
         }
         if self.bytes_since_entry > index_interval_bytes {
             self.add_entries(last);

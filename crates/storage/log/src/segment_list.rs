@@ -20,7 +20,7 @@ use klamm_types::{EpochStart, LeaderEpoch, Offset, Timestamp};
 use crate::aborted::{Digest, Entries};
 use crate::damage::Severity;
 use crate::disk::{Disk, read_checked_file, remove_if_present, write_cache, write_synced_cache};
-use crate::epochs::EpochCache;
+
 use crate::error::{DiskError, Failure};
 use crate::flush::Shared;
 use crate::log::Log;
@@ -50,20 +50,10 @@ pub(crate) struct Listed {
     pub end: Offset,
     pub size: u64,
     pub max_timestamp: Timestamp,
+    /// `None` if compaction or a repair may replace the first batch before the list is written again.
+    pub first_checksum: Option<u32>,
     pub aborted: Digest,
     pub epochs: Vec<EpochStart>,
-}
-
-impl Listed {
-    pub fn of(segment: &Segment, epochs: &EpochCache, aborted: Option<&Entries>) -> Listed {
-        Listed {
-            end: segment.end,
-            size: segment.size,
-            max_timestamp: segment.max_timestamp,
-            aborted: aborted.map(Entries::digest).unwrap_or_default(),
-            epochs: epochs.clipped(segment.base..segment.end),
-        }
-    }
 }
 
 impl SegmentList {
@@ -100,9 +90,10 @@ impl SegmentList {
         for (base, listed) in &self.segments {
             let Listed { end, size, .. } = listed;
             let Digest { count, checksum } = listed.aborted;
+            let first = listed.first_checksum.map_or(-1, i64::from);
             let _ = write!(
                 text,
-                "segment {base} {end} {size} {} {count} {checksum}",
+                "segment {base} {end} {size} {} {first} {count} {checksum}",
                 listed.max_timestamp.0
             );
             for EpochStart { epoch, start } in &listed.epochs {
@@ -163,6 +154,7 @@ fn decode_segment(words: &mut Split<'_, char>) -> Option<Listed> {
         end: Offset(field(words)?),
         size: field(words)?,
         max_timestamp: Timestamp(field(words)?),
+        first_checksum: field::<i64>(words)?.try_into().ok(),
         aborted: Digest {
             count: field(words)?,
             checksum: field(words)?,
@@ -255,7 +247,15 @@ impl Log {
     }
 
     pub(crate) fn listed(&self, segment: &Segment) -> Listed {
-        Listed::of(segment, &self.epochs, self.aborted.get(&segment.base))
+        let may_change = self.config.compaction.is_some() || self.compacted_offset() > Offset(0);
+        Listed {
+            end: segment.end,
+            size: segment.size,
+            max_timestamp: segment.max_timestamp,
+            first_checksum: segment.first_checksum.filter(|_| !may_change),
+            aborted: self.aborted.get(&segment.base).map(Entries::digest).unwrap_or_default(),
+            epochs: self.epochs.clipped(segment.base..segment.end),
+        }
     }
 
     /// Brings the list that recovery has found up to date. An ordinary start writes nothing.
@@ -291,6 +291,15 @@ impl Log {
         let before = file.list.clone();
         file.edit(change);
         file.store(&*self.disk, &self.dir).inspect_err(|_| file.list = before)
+    }
+
+    /// MUST precede the replacement of the segments with these base offsets.
+    pub(crate) fn expect_replacements(&self, bases: impl RangeBounds<Offset>) -> Result<(), DiskError> {
+        self.store_list(|list| {
+            list.segments
+                .range_mut(bases)
+                .for_each(|(_, listed)| listed.first_checksum = None)
+        })
     }
 
     /// Lists segments that have replaced others. If the write fails, a later one lists them.
@@ -353,6 +362,7 @@ mod tests {
     #[test]
     fn a_list_survives_its_file_but_no_flipped_bit() {
         let listed = Listed {
+            first_checksum: Some(u32::MAX),
             end: Offset(20),
             size: 900,
             max_timestamp: Timestamp::NONE,

@@ -91,7 +91,11 @@ impl Replica {
     /// The last stable offset: the first offset of the oldest transaction whose end is not committed, at most the high
     /// watermark.
     pub fn last_stable_offset(&self) -> Offset {
-        let stable = self.log.last_stable_offset();
+        let stable = if self.awaits_repair() {
+            Offset(0)
+        } else {
+            self.log.last_stable_offset()
+        };
         // Which transactions are open behind damage is not known.
         stable
             .min(self.damaged_from.unwrap_or(stable))

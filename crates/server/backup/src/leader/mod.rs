@@ -241,8 +241,6 @@ impl Backups for Leader {
             let Some(point) = self.port.image().last_restore_point().map(|point| point.key.clone()) else {
                 return Ok(Vec::new());
             };
-            // A broker with the wrong bucket would find nothing, which must not count as the absence of a copy.
-            self.port.tier().ready().await.map_err(storage_error)?;
             copies::read(&self.port.tier().objects(), &point, partition, offsets)
                 .await
                 .map_err(storage_error)

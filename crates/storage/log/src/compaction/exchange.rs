@@ -71,6 +71,7 @@ impl Log {
             {
                 Ok(false)
             }
+            Some(_) if self.expect_replacements(..).is_err() => Ok(false),
             Some(_) if rewritten.needs_note() => self.begin_joining(&rewritten),
             _ => Ok(number.is_some()),
         };

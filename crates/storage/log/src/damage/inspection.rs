@@ -35,6 +35,7 @@ pub struct Inspection {
     source: Source,
     epochs: Vec<EpochStart>,
     max_timestamp: Timestamp,
+    first_checksum: Option<u32>,
     /// `None` while the transaction index waits to be rebuilt.
     aborted: Option<Entries>,
     is_compacted: bool,
@@ -68,6 +69,7 @@ pub(crate) struct Flaws {
 pub struct Finding {
     pub(super) files: Arc<SegmentFiles>,
     pub(super) revision: u64,
+    end: Offset,
     source: Source,
     flaws: Flaws,
 }
@@ -92,6 +94,7 @@ impl Log {
             source,
             epochs: self.epochs.clipped(segment.base..segment.end),
             max_timestamp: segment.max_timestamp,
+            first_checksum: segment.first_checksum.filter(|_| !self.is_compacted(segment)),
             aborted: self
                 .complete_index(segment)
                 .filter(|_| !is_planted(Bug::TrustAbortIndex)),
@@ -123,6 +126,11 @@ impl Inspection {
                 .next()
                 .map_err(disk_error("reading", &self.view.files, Part::Log))?
             {
+                // The file belongs to another log.
+                Some(Item::Batch(0, batch)) if self.first_checksum.is_some_and(|own| own != batch.header().crc) => {
+                    self.flaws.holes = vec![Hole::to_end(self.offsets(), 0, self.view.size)];
+                    return Ok(None);
+                }
                 Some(Item::Batch(position, batch)) => self.compare(&mut reading, position, &batch),
                 Some(Item::Hole(hole)) => self.skip(&mut reading, hole),
                 None => {
@@ -137,6 +145,7 @@ impl Inspection {
     /// MUST follow the call of [`Inspection::advance`] that has returned `None`.
     pub fn finish(self) -> Finding {
         Finding {
+            end: self.view.end,
             files: self.view.files,
             revision: self.revision,
             source: self.source,
@@ -261,6 +270,12 @@ impl Reading {
 impl Finding {
     pub fn is_clean(&self) -> bool {
         self.flaws == Flaws::default()
+    }
+
+    /// Whether the file of the segment's name has the batches that the log lacks, because an operator has put it back.
+    pub(super) fn fills_holes_of(&self, segment: &Segment) -> bool {
+        let is_whole = self.end == segment.end && self.flaws.holes.is_empty() && !self.flaws.is_outdated;
+        self.source == Source::Device && is_whole && !segment.files.health.lock().holes.is_empty()
     }
 
     pub(super) fn apply(self, segment: &Segment) -> Severity {

@@ -37,6 +37,7 @@ impl Log {
         // A flush must not list the old segments again, nor sync a new file in place of an old one.
         let _guard = shared.lock_syncs();
         // The old entries stay in the list until the end, so that a power cut never hides the damage.
+        self.expect_replacements(offsets.clone())?;
         let new = std::mem::take(&mut rebuilt.new);
         let count = new.len();
         if let Err(error) = self.swap(place, new, &rebuilt) {

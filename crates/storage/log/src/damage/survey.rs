@@ -85,6 +85,11 @@ impl Survey {
         Ok(Some(Item::Batch(position, batch)))
     }
 
+    /// The checksum of the file's first batch, if that batch is intact.
+    pub fn first_checksum(&mut self) -> io::Result<Option<u32>> {
+        Ok(self.batch_at(0)?.map(|batch| batch.header().crc))
+    }
+
     /// Moves from an invalid batch to the next intact one, or to the segment's end.
     pub fn skip_hole(&mut self) -> io::Result<Hole> {
         let damaged = self.header_at(self.position)?;

@@ -10,6 +10,7 @@ use klamm_types::planted::{Bug, is_planted};
 
 use super::Opening;
 use super::load::{Loaded, Stop, scan};
+use crate::damage::inspection::survey;
 use crate::damage::survey::{Bounds, Survey};
 use crate::damage::{Hole, Severity};
 use crate::disk::Source;
@@ -17,6 +18,7 @@ use crate::epochs::EpochCache;
 use crate::error::{DamageKind, DiskError};
 use crate::files::{Part, disk_error};
 use crate::segment::Segment;
+use crate::segment_list::Listed;
 use crate::truncate::remove_segment_files;
 
 impl Opening {
@@ -73,6 +75,11 @@ impl Opening {
         flushed: Offset,
     ) -> Result<(Loaded, Option<Stop>), DiskError> {
         let listed = self.list.as_ref().and_then(|list| list.segments.get(&segment.base));
+        if let Some(listed) = listed
+            && self.is_foreign(&segment, listed)?
+        {
+            return Ok(without_file(segment, listed, next, epochs));
+        }
         let listed = listed.filter(|listed| Some(listed.end) == next);
         // Unless the whole segment was durable, its last batches may be an interrupted write.
         let end = next.filter(|&next| next <= self.point || listed.is_some());
@@ -98,16 +105,20 @@ impl Opening {
             };
             segment = loaded.segment;
             has_markers |= hole.may_hold_markers;
-            (segment.size, segment.end) = (hole.bytes.end, hole.offsets.end);
-            segment.files.raise(Severity::Damaged);
-            segment.files.health.lock().holes.push(hole);
-            if let Some(listed) = listed {
-                segment.max_timestamp = listed.max_timestamp;
-                for entry in listed.epochs.iter().filter(|entry| entry.start < segment.end) {
-                    epochs.assign(entry.epoch, entry.start);
-                }
-            }
+            add_hole(&mut segment, hole, listed, epochs);
         }
+    }
+
+    /// Whether the file of a segment that is not read yet begins with an intact batch of another log.
+    fn is_foreign(&self, segment: &Segment, listed: &Listed) -> Result<bool, DiskError> {
+        let Some(expected) = listed.first_checksum.filter(|_| segment.size == 0) else {
+            return Ok(false);
+        };
+        let mut view = segment.view(&self.config);
+        view.end = listed.end;
+        let found = survey(&view, Source::PageCache)?.first_checksum();
+        let found = found.map_err(disk_error("reading", &segment.files, Part::Log))?;
+        Ok(found.is_some_and(|found| found != expected))
     }
 
     /// The hole that begins at the end of `segment`, if flushed batches follow it.
@@ -171,4 +182,51 @@ impl Opening {
         self.shared.directory_changed();
         Ok(())
     }
+}
+
+fn add_hole(segment: &mut Segment, hole: Hole, listed: Option<&Listed>, epochs: &mut EpochCache) {
+    (segment.size, segment.end) = (hole.bytes.end, hole.offsets.end);
+    segment.files.raise(Severity::Damaged);
+    segment.files.health.lock().holes.push(hole);
+    if let Some(listed) = listed {
+        segment.max_timestamp = listed.max_timestamp;
+        segment.first_checksum = listed.first_checksum;
+        for entry in listed.epochs.iter().filter(|entry| entry.start < segment.end) {
+            epochs.assign(entry.epoch, entry.start);
+        }
+    }
+}
+
+/// A closed segment becomes one hole. Any other ends the log.
+fn without_file(
+    mut segment: Segment,
+    listed: &Listed,
+    next: Option<Offset>,
+    epochs: &mut EpochCache,
+) -> (Loaded, Option<Stop>) {
+    let base = segment.base;
+    let stop = if next == Some(listed.end) {
+        add_hole(
+            &mut segment,
+            Hole::to_end(base..listed.end, 0, listed.size),
+            Some(listed),
+            epochs,
+        );
+        None
+    } else {
+        Some(Stop {
+            offset: base,
+            segment: base,
+            position: 0,
+            kind: DamageKind::Missing,
+        })
+    };
+    (
+        Loaded {
+            segment,
+            last_epoch: None,
+            has_markers: true,
+        },
+        stop,
+    )
 }

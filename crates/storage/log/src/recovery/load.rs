@@ -104,6 +104,7 @@ fn load_times(segment: &mut Segment, config: &LogConfig) -> Result<bool, ReadFau
         return Ok(false);
     };
     segment.first_timestamp = first.latest_timestamp();
+    segment.first_checksum = Some(first.crc);
     match last_entry::<TimeEntry>(&segment.files, Part::TimeIndex)? {
         LastEntry::Broken => Ok(false),
         // Only a segment whose batches have no timestamps has no entry. If compaction left a placeholder in front, the

@@ -13,10 +13,10 @@ mod write;
 use std::fmt;
 use std::ops::Range;
 
-use klamm_log::{ChangeError, DamagedSegment, Log, ReadError, Severity};
+use klamm_log::{ChangeError, DamagedSegment, DiskError, Inspection, Log, ReadError, Severity};
 use klamm_record::TxnResult;
 use klamm_replication::repair::UnknownOutcome;
-use klamm_replication::{Event, ProducerTable, Replica};
+use klamm_replication::{Event, ProducerTable, Replica, Role};
 use klamm_types::{NodeId, Offset, Timestamp, chain};
 
 pub use self::copy::{COPY_BYTES, Copied, CopyJob, CopyRequest, Wanted, from_bucket, start_copy};
@@ -79,6 +79,8 @@ pub enum Obstacle {
     Unsupported(Source),
     #[error("the other copies are compacted differently, and none is intact from its start")]
     Compaction,
+    #[error("the log has lost its end, and needs another leader or an unclean election")]
+    LostEnd,
     #[error(transparent)]
     Outcome(#[from] UnknownOutcome),
     #[error("the disk has no room for a new segment of {0} bytes")]
@@ -112,33 +114,33 @@ pub struct Attempt {
     pub outcome: Result<(), Obstacle>,
 }
 
+impl Attempt {
+    fn without_holes(segment: Offset, outcome: Result<(), Obstacle>) -> Attempt {
+        Attempt {
+            segment,
+            damaged: Vec::new(),
+            lost: Vec::new(),
+            outcome,
+        }
+    }
+}
+
 /// Makes one attempt at each damaged segment. An empty list means that the log is intact.
 ///
 /// # Errors
 /// The log cannot be inspected at the moment.
 pub fn repair(site: &mut impl Site, give_up: Option<GiveUp>) -> Result<Vec<Attempt>, Obstacle> {
-    // Readers may raise new suspicions at any time. Those wait for the next call.
-    for _ in 0..look(site, |_, log| log.damaged_segments().len())? {
-        let Some(mut inspection) = look(site, |_, log| log.start_inspection())? else {
-            break;
-        };
-        while inspection.advance().map_err(ReadError::Disk)?.is_some() {
-            if site.is_cancelled() {
-                return Err(Obstacle::Changed);
-            }
-        }
-        look(site, |_, log| log.note_finding(inspection.finish()))?;
+    if let Some(segment) = look(site, |replica, log| {
+        replica.is_damaged().then(|| log.open_segment_base())
+    })? {
+        return Ok(vec![Attempt::without_holes(segment, Err(Obstacle::LostEnd))]);
     }
+    inspect_suspects(site, give_up.is_some())?;
     let mut attempts = Vec::new();
     if let Some(segment) = look(site, |_, log| {
         log.lacks_first_snapshot().then(|| log.first_segment_base())
     })? {
-        attempts.push(Attempt {
-            segment,
-            damaged: Vec::new(),
-            lost: Vec::new(),
-            outcome: restore_first_snapshot(site),
-        });
+        attempts.push(Attempt::without_holes(segment, restore_first_snapshot(site)));
     }
     let damaged = look(site, |_, log| log.damaged_segments())?;
     for segment in damaged.iter().filter(|segment| segment.severity > Severity::Suspect) {
@@ -154,6 +156,43 @@ pub fn repair(site: &mut impl Site, give_up: Option<GiveUp>) -> Result<Vec<Attem
         return Err(Obstacle::Changed);
     }
     Ok(attempts)
+}
+
+/// With `rereads`, a file that an operator has put back since the last inspection is noticed too.
+fn inspect_suspects(site: &mut impl Site, rereads: bool) -> Result<(), Obstacle> {
+    // A lost folder cannot take new segments, so its replica stops and copies the whole log.
+    change(site, |replica, log| {
+        if replica.role() == Role::Stopped || log.disk().has_dir(log.dir()) {
+            return Ok(());
+        }
+        Ok(log
+            .disk()
+            .sync_dir(log.dir())
+            .map_err(DiskError::at("syncing", log.dir()))?)
+    })?;
+    // Readers may raise new suspicions at any time. Those wait for the next call.
+    for segment in look(site, |_, log| log.damaged_segments())? {
+        if rereads {
+            inspect(site, move |log| log.start_scrub(segment.offsets.start))?;
+        }
+        inspect(site, Log::start_inspection)?;
+    }
+    Ok(())
+}
+
+fn inspect(
+    site: &mut impl Site,
+    start: impl FnOnce(&Log) -> Option<Inspection> + Send + 'static,
+) -> Result<(), Obstacle> {
+    let Some(mut inspection) = look(site, |_, log| start(log))? else {
+        return Ok(());
+    };
+    while inspection.advance().map_err(ReadError::Disk)?.is_some() {
+        if site.is_cancelled() {
+            return Err(Obstacle::Changed);
+        }
+    }
+    look(site, |_, log| log.note_finding(inspection.finish())).map(drop)
 }
 
 fn repair_segment(

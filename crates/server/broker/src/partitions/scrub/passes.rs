@@ -276,8 +276,10 @@ impl Reading {
             other => other,
         };
         let Some(mut inspection) = inspection else {
-            let check = move |log: &mut Log| (check_small_files(log, partition.topic), log.needs_repair());
-            let (checked, needs_repair) = place.with_log(partition, move |_, log| (check(log), None))?;
+            let (checked, needs_repair) = place.with_log(partition, move |replica, log| {
+                let checked = check_small_files(log, partition.topic);
+                ((checked, log.needs_repair() || replica.is_damaged()), None)
+            })?;
             if needs_repair {
                 place.directory.scrubbing.repair_now(partition);
                 return Some(Ok(None));
@@ -292,7 +294,7 @@ impl Reading {
             }
         }
         let (end, finding) = (inspection.offsets().end, inspection.finish());
-        if !finding.is_clean() && place.with_log(partition, |_, log| (log.note_finding(finding), None))? {
+        if place.with_log(partition, |_, log| (log.note_finding(finding), None))? {
             place.directory.scrubbing.repair_now(partition);
         }
         self.from = end;

@@ -112,7 +112,7 @@ fn report(place: &Place, partition: TopicPartition, attempt: &Attempt, previous:
             "gave up damaged offsets, as an operator has ordered"
         ),
         Err(_) if before.is_some_and(|before| before.outcome == attempt.outcome) => {}
-        Err(obstacle @ (Obstacle::Changed | Obstacle::Unavailable(_))) => {
+        Err(obstacle @ (Obstacle::Changed | Obstacle::LostEnd | Obstacle::Unavailable(_))) => {
             tracing::warn!(partition, segment, ?damaged, %obstacle, "a damaged segment waits for its repair");
         }
         Err(obstacle) => {

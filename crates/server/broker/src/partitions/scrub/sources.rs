@@ -66,7 +66,7 @@ impl Sources<'_> {
         let tier = self.place.shared.tier.clone()?;
         match self.run(async move { tier.read(&read).await })? {
             Ok(records) => Some(from_bucket(records.batches.chunks, request)),
-            Err(ReadFailure::Tier(failure)) if failure.is_damage() => Some(Copied::Absent),
+            Err(ReadFailure::Tier(failure)) if failure.is_damage() => self.confirm_absence(),
             Err(_) => None,
         }
     }
@@ -80,10 +80,20 @@ impl Sources<'_> {
         let batches = self
             .run(async move { backups.batches(partition, offsets).await })?
             .ok()?;
+        if batches.is_empty() {
+            return self.confirm_absence();
+        }
         Some(from_bucket(
             batches.into_iter().map(Batch::into_bytes).collect(),
             request,
         ))
+    }
+
+    /// A bucket that is wrong or not mounted has no copy either.
+    fn confirm_absence(&self) -> Option<Copied> {
+        let tier = self.place.shared.tier.clone()?;
+        let is_other = self.run(async move { tier.is_other_bucket().await })?.ok()?;
+        (!is_other).then_some(Copied::Absent)
     }
 
     fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Option<T> {

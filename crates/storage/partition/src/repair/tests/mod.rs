@@ -188,6 +188,43 @@ fn giving_up_any_batches_keeps_all_other_offsets_and_outcomes() {
 }
 
 #[test]
+fn a_segment_of_another_log_is_replaced() {
+    let written = batches("a b c d e f g h i j k");
+    let peer = Node::new(&written, 500);
+    for (stop, segment_bytes) in [
+        (None, 300),
+        (Some(Stop::Clean), 300),
+        (Some(Stop::Clean), 200),
+        (Some(Stop::Crash), 500),
+    ] {
+        let other = Node::new(&batches("u v w x y z"), segment_bytes);
+        let foreign = read_small(&other.disk, &path(FIRST_SEGMENT)).unwrap().unwrap();
+        let mut node = Node::new(&written, 300);
+        write_atomically(&node.disk, &path(FIRST_SEGMENT), &foreign).unwrap();
+        match stop {
+            Some(stop) => node = node.restart(stop, |_| ()),
+            None => assert!(node.scrub()),
+        }
+        assert!(node.batches().is_err(), "{stop:?}, {segment_bytes}");
+        assert_eq!(outcomes(node.repair(&[Some(&peer)], None)), [Ok(())]);
+        assert_eq!(node.batches().unwrap(), written);
+    }
+}
+
+#[test]
+fn a_file_that_was_put_back_is_not_given_up() {
+    let written = batches(TRANSACTIONS);
+    let mut node = Node::new(&written, 500);
+    let intact = read_small(&node.disk, &path(FIRST_SEGMENT)).unwrap().unwrap();
+    node.destroy(&written[1]);
+    assert!(node.batches().is_err());
+    assert_eq!(outcomes(node.repair(&[], None)), [Err(Obstacle::NoCopy)]);
+    write_atomically(&node.disk, &path(FIRST_SEGMENT), &intact).unwrap();
+    assert_eq!(outcomes(node.repair(&[], Some(GiveUp::default()))), [Ok(())]);
+    assert_eq!(node.batches().unwrap(), written);
+}
+
+#[test]
 fn an_unknown_outcome_needs_the_operators_choice() {
     let written = batches("a 1 1- 1 1+ b");
     let node = Node::new(&written, 1 << 20);
