@@ -76,7 +76,7 @@ def test_an_object_costs_at_most_two_requests_and_the_rate_is_kept(store, start)
     until("only the open segment waits", lambda: 0 < node.metric("klamm_tier_copy_lag_bytes", topic="events") < MIB)
     data, manifests = store.proxy.seen("PUT", r"\.data$"), store.proxy.seen("PUT", r"\.manifest$")
     assert len(data) == 8 and len(manifests) <= 9
-    assert len(store.proxy.seen(key=r"\.(data|manifest|page)$")) == len(data) + len(manifests)
+    assert len(store.proxy.seen(key=r"^[^?]*\.(data|manifest|page)$")) == len(data) + len(manifests)
     assert len(store.proxy.seen("LIST")) <= 6, "only the first two searches for a second writer list objects"
     copied = sum(store.sizes(".data").values())
     assert node.metric("klamm_tier_copy_bytes_total") == copied
