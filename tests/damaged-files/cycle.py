@@ -188,6 +188,10 @@ class Cycle:
             fleet.start(node)
 
     def audit_cluster(self, audit: Audit) -> None:
+        if self.moment == "running" and self.cases[0][1:3] == ("directory", "delete"):
+            # A running node writes nothing in the place of a vanished disk, so it cannot lead before its restart.
+            audit.reads()
+            self.restart()
         audit.every_leader(self.victim)
         if self.moment == "running":
             # Many files are read only at a start. In the topics, the scrub must find their damage before that.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_client::admin::{
-    Admin, AdminError, AlterConfig, ClusterBroker, ConfigResource, PartitionDescription, Reassignment,
+    Admin, AdminError, AlterConfig, ClusterBroker, ConfigResource, PartitionDescription, Reassignment, SegmentDamage,
 };
 use klamm_client::{ErrorCode, NodeId, RequestError, TopicPartition};
 use klamm_metadata::config::CORDONED_LOG_DIRS;
@@ -110,8 +110,8 @@ pub async fn move_partition(common: &Common, admin: &Admin, args: &Args) -> Resu
         .await?
         .filter(|&before| target.len() < before)
     {
-        args.confirmation.ask(format!(
-            "the replication factor of {partition} will drop from {before} to {}, because --to names all of its replicas",
+        check_intact(admin, partition, &target).await?;
+        args.confirmation.ask(format!( "the replication factor of {partition} will drop from {before} to {}, because --to names all of its replicas",
             target.len()
         ))?;
     }
@@ -124,6 +124,31 @@ pub async fn move_partition(common: &Common, admin: &Admin, args: &Args) -> Resu
         nodes(&target)
     ));
     Ok(())
+}
+
+/// A dropped replica may have the only copy of damaged batches. An older broker cannot tell, and counts as intact.
+async fn check_intact(admin: &Admin, partition: &TopicPartition, kept: &[NodeId]) -> Result<(), Failure> {
+    let brokers = admin
+        .describe_cluster()
+        .await
+        .map(|cluster| cluster.brokers)
+        .unwrap_or_default();
+    for &broker in kept {
+        let is_up = brokers.iter().any(|one| one.id == broker && !one.fenced);
+        let is_here =
+            |damage: &SegmentDamage| damage.topic == *partition.topic && damage.partition == partition.partition;
+        if !is_up
+            || !admin
+                .describe_scrub(broker)
+                .await
+                .is_ok_and(|status| status.damage.iter().any(is_here))
+        {
+            return Ok(());
+        }
+    }
+    Err(Failure::refused(format!(
+        "{partition} is damaged on every remaining broker; see `klamm scrub status` before you drop a replica"
+    )))
 }
 
 /// What `topic move` would do.

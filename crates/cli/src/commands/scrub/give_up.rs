@@ -73,7 +73,7 @@ pub async fn run(common: &Common, admin: &Admin, args: &Args) -> Result<(), Fail
             return "no replica knows of any damage; `klamm scrub run` looks for it".to_owned();
         }
         let lines =
-            changed().map(|(broker, damage)| format!("broker {broker} {}", describe(damage, "gave up", "repaired")));
+            changed().map(|(broker, damage)| format!("broker {broker} {}", describe(damage, "gave up", "replaced")));
         lines.collect::<Vec<_>>().join("\n")
     })?;
     check(&done)

@@ -59,11 +59,15 @@ struct Report<'a> {
 pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
     let admin = connect(common).await?.admin();
     match command {
-        Command::Status(scope) => Report::fetch(&admin, &scope).await?.print(common),
+        Command::Status(scope) => Report::fetch(&admin, &scope)
+            .await?
+            .with_offline_partitions()
+            .await?
+            .print(common),
         Command::Run { scope, rate } => {
             let mut report = Report::fetch(&admin, &scope).await?;
             report.scrub(rate).await?;
-            report.print(common)
+            report.with_offline_partitions().await?.print(common)
         }
         Command::GiveUp(args) => give_up::run(common, &admin, &args).await,
     }?;
@@ -184,6 +188,30 @@ impl<'a> Report<'a> {
             .iter()
             .flat_map(|(&broker, status)| status.damage.iter().map(move |damage| (broker, damage)));
         all.filter(|(_, damage)| self.topic.is_none_or(|topic| topic == damage.topic))
+    }
+
+    /// A replica that has lost its whole log has nothing in which a scrub could find damage.
+    async fn with_offline_partitions(mut self) -> Result<Self, Failure> {
+        let mut topics = self.admin.describe_all_topics().await?;
+        topics.retain(|topic| self.topic.is_none_or(|name| name == topic.name));
+        let offline = topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .filter(|partition| {
+                partition.leader.is_none()
+                    && partition
+                        .replicas
+                        .iter()
+                        .any(|broker| self.statuses.contains_key(broker))
+            })
+            .count();
+        self.gaps.extend((offline > 0).then(|| {
+            format!(
+                "there is no leader for {}; see `klamm doctor`",
+                counted(offline, "partition")
+            )
+        }));
+        Ok(self)
     }
 
     fn print(mut self, common: &Common) -> Result<(), Failure> {

@@ -238,10 +238,7 @@ impl Backups for Leader {
         offsets: Range<Offset>,
     ) -> BoxFuture<'_, Result<Vec<Batch>, RequestError>> {
         Box::pin(async move {
-            let Some(point) = self.port.image().last_restore_point().map(|point| point.key.clone()) else {
-                return Ok(Vec::new());
-            };
-            copies::read(&self.port.tier().objects(), &point, partition, offsets)
+            copies::read(&self.port.tier().objects(), &self.port.image(), partition, offsets)
                 .await
                 .map_err(storage_error)
         })

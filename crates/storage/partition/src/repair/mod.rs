@@ -79,7 +79,7 @@ pub enum Obstacle {
     Unsupported(Source),
     #[error("the other copies are compacted differently, and none is intact from its start")]
     Compaction,
-    #[error("the log has lost its end, and needs another leader or an unclean election")]
+    #[error("the log has lost its end or its folder, and needs another leader, or a restart and an unclean election")]
     LostEnd,
     #[error(transparent)]
     Outcome(#[from] UnknownOutcome),
@@ -131,7 +131,8 @@ impl Attempt {
 /// The log cannot be inspected at the moment.
 pub fn repair(site: &mut impl Site, give_up: Option<GiveUp>) -> Result<Vec<Attempt>, Obstacle> {
     if let Some(segment) = look(site, |replica, log| {
-        replica.is_damaged().then(|| log.open_segment_base())
+        let lacks_folder = replica.role() == Role::Stopped && !log.disk().has_dir(log.dir());
+        (replica.is_damaged() || lacks_folder).then(|| log.open_segment_base())
     })? {
         return Ok(vec![Attempt::without_holes(segment, Err(Obstacle::LostEnd))]);
     }
@@ -161,8 +162,8 @@ pub fn repair(site: &mut impl Site, give_up: Option<GiveUp>) -> Result<Vec<Attem
 /// With `rereads`, a file that an operator has put back since the last inspection is noticed too.
 fn inspect_suspects(site: &mut impl Site, rereads: bool) -> Result<(), Obstacle> {
     // A lost folder cannot take new segments, so its replica stops and copies the whole log.
-    change(site, |replica, log| {
-        if replica.role() == Role::Stopped || log.disk().has_dir(log.dir()) {
+    change(site, |_, log| {
+        if log.disk().has_dir(log.dir()) {
             return Ok(());
         }
         Ok(log

@@ -72,7 +72,8 @@ impl Sources<'_> {
     }
 
     fn ask_backup(&self, request: &CopyRequest) -> Option<Copied> {
-        if self.place.shared.hosting.image.load().last_restore_point().is_none() {
+        let image = self.place.shared.hosting.image.load_full();
+        if image.last_restore_point().is_none() && image.backup_config().is_none() {
             return Some(Copied::Absent);
         }
         let backups = self.place.shared.backups.get()?.upgrade()?;
