@@ -32,6 +32,8 @@ SETTINGS = {
 # A node may exit once when it meets the damage, and once more to move an outdated store aside.
 EXITS_MAX = 2
 COMMAND_SECONDS = 180
+# A single node without its metadata keeps running, but never becomes ready.
+LOST_QUORUM = "refusing to form an empty quorum; run `klamm quorum recover`"
 
 
 class Partition(NamedTuple):
@@ -157,6 +159,8 @@ class Fleet:
             raise SystemExit
         for node, process in list(self.running.items()):
             if (code := process.poll()) is None:
+                if self.ids == list(self.damaged) == [1] and LOST_QUORUM in (self.folder / "log-1").read_text():
+                    raise Refusal(LOST_QUORUM)
                 continue
             lines = (self.folder / f"log-{node}").read_text(errors="replace").splitlines() or [""]
             words = " ".join([line for line in lines[-4:] if not re.search(" (INFO|WARN) ", line)])[-700:]

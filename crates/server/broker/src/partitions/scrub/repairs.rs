@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use klamm_partition::repair::{Attempt, GiveUp, Obstacle, repair};
+use klamm_partition::repair::{Attempt, GiveUp, Obstacle, Source, repair};
 use klamm_types::TopicPartition;
 
 use super::Place;
@@ -29,7 +29,7 @@ pub(super) fn run(place: &Place) {
         {
             drop(state);
             // The operator may have stopped waiting.
-            let _ = reply.send(attempt(place, partition, Some(order)));
+            let _ = reply.send(give_up(place, partition, order));
             continue;
         }
         match state.repairs.iter().map(|(&partition, due)| (due.at, partition)).min() {
@@ -41,6 +41,33 @@ pub(super) fn run(place: &Place) {
             Some((at, _)) => drop(scrubbing.changed.wait_until(&mut state, at)),
             None => scrubbing.changed.wait(&mut state),
         }
+    }
+}
+
+/// Repeats the order while the log or a source is changing, as they do right after another replica has given up.
+fn give_up(place: &Place, partition: TopicPartition, order: GiveUp) -> Result<Vec<Attempt>, Obstacle> {
+    let (deadline, mut done) = (Instant::now() + DELAY_MAX, Vec::new());
+    loop {
+        let outcome = attempt(place, partition, Some(order));
+        let is_changing = match &outcome {
+            Ok(attempts) => attempts.iter().any(|one| {
+                matches!(
+                    one.outcome,
+                    Err(Obstacle::Changed | Obstacle::Unavailable(Source::Replica(_)))
+                )
+            }),
+            Err(obstacle) => *obstacle == Obstacle::Changed,
+        };
+        if !is_changing || Instant::now() >= deadline || place.directory.scrubbing.is_ending() {
+            return outcome.map(|last| [done, last].concat());
+        }
+        done.extend(
+            outcome
+                .into_iter()
+                .flatten()
+                .filter(|one| one.outcome.is_ok() && !order.is_preview),
+        );
+        std::thread::sleep(DELAY_MIN);
     }
 }
 
