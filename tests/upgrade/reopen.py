@@ -43,6 +43,9 @@ def reopen(klamm, name):
         more = f"\n… and {len(lines) - LINES_SHOWN} more lines" if len(lines) > LINES_SHOWN else ""
         assert not lines, f"{name} does not open as it was written:\n" + "\n".join(lines[:LINES_SHOWN]) + more
         say(f"{sum(len(lines) for lines in expected.values())} lines in {len(expected)} sections are as {name} wrote them")
+        cluster.run("scrub", "run")
+        scrubs = cluster.json("scrub", "status")["brokers"]
+        assert not any(one["segments_found"] for one in scrubs), f"the scrub takes old files for damage: {scrubs}"
         for part in parts:
             part.go_on(cluster)
         goes_on(cluster)

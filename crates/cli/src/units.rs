@@ -28,7 +28,7 @@ const AMOUNT_MAX: u64 = i64::MAX.unsigned_abs();
 /// Keeps every deadline within the range of `Instant`.
 const DURATION_MAX: Duration = Duration::from_millis(36_500 * DAY);
 const RATE_MIN: u64 = 1 << 10;
-const RATE_MAX: u64 = 1 << 40;
+pub const RATE_MAX: u64 = 1 << 40;
 /// A larger record or batch does not fit into a request.
 const BUFFER_MAX: usize = 1 << 30;
 const UNLIMITED: &str = "unlimited";

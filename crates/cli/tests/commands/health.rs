@@ -46,7 +46,18 @@ async fn a_cluster_that_is_well_gets_no_complaint() {
     let bad: Vec<_> = others.iter().filter(|finding| finding["level"] != "good").collect();
     assert!(bad.is_empty(), "{bad:?}");
     let subjects: Vec<_> = others.iter().map(|finding| &finding["subject"]).collect();
-    assert_eq!(subjects, ["bootstrap", "broker 1", "broker 2", "quorum", "partitions"]);
+    assert_eq!(
+        subjects,
+        [
+            "bootstrap",
+            "broker 1",
+            "scrub of broker 1",
+            "broker 2",
+            "scrub of broker 2",
+            "quorum",
+            "partitions"
+        ]
+    );
     assert_eq!(disks.len(), 2, "{disks:?}");
     assert!(disks[0]["text"].as_str().unwrap().contains(" free of "), "{disks:?}");
 }

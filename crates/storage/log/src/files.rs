@@ -98,12 +98,15 @@ impl SegmentFiles {
     }
 
     /// Asks for an inspection after a failed read, unless the read has met a known hole at `position`.
-    pub fn suspect(&self, position: Option<u64>) {
+    /// Returns whether the damage is new.
+    pub fn suspect(&self, position: Option<u64>) -> bool {
         let mut health = self.health.lock();
-        if !position.is_some_and(|at| health.holes.iter().any(|hole| hole.bytes.contains(&at))) {
+        let is_new = !position.is_some_and(|at| health.holes.iter().any(|hole| hole.bytes.contains(&at)));
+        if is_new {
             health.severity = health.severity.max(Severity::Suspect);
             health.finding = None;
         }
+        is_new
     }
 
     /// Opens the file that has the name now, for the caller alone.

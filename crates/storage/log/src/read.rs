@@ -391,7 +391,8 @@ pub(crate) fn explain(
             offset: expected,
             kind,
         }) => {
-            segment.files.suspect(Some(position));
+            let is_new = segment.files.suspect(Some(position));
+            let kind = if is_new { kind } else { DamageKind::Hole };
             return ReadError::Corrupt(Damage {
                 offset: expected.map_or(offset, |expected| expected.min(offset)),
                 segment: segment.base,

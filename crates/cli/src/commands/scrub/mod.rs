@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use klamm_client::admin::{Admin, ScrubStatus, SegmentDamage};
+use klamm_client::admin::{Admin, PlanRate, ScrubStatus, SegmentDamage};
 use klamm_types::{NodeId, chain, counted};
 use serde_json::{Value, json};
 
@@ -27,9 +27,9 @@ pub enum Command {
     Run {
         #[command(flatten)]
         scope: Scope,
-        /// The rate at which each data directory is read.
-        #[arg(long, default_value = "64MiB/s", value_name = "RATE", value_parser = units::parse_bytes_per_second)]
-        rate: u64,
+        /// The rate at which each data directory is read, or `unlimited`.
+        #[arg(long, default_value = "64MiB/s", value_name = "RATE", value_parser = units::parse_rate)]
+        rate: PlanRate,
     },
     /// Show each broker's last pass and damaged segments. Fails if damage remains.
     Status(Scope),
@@ -119,7 +119,12 @@ impl<'a> Report<'a> {
         }
     }
 
-    async fn scrub(&mut self, rate: u64) -> Result<(), Failure> {
+    async fn scrub(&mut self, rate: PlanRate) -> Result<(), Failure> {
+        let rate = if let PlanRate::BytesPerSecond(rate) = rate {
+            rate
+        } else {
+            units::RATE_MAX
+        };
         let before = self.statuses.clone();
         for &broker in before.keys() {
             self.admin.start_scrub(broker, self.topic, rate).await?;

@@ -61,6 +61,10 @@ fn settle(shell: &mut Shell, seed: u64) {
             "broker {id} stays fenced: seed {seed}"
         );
     }
+    if image.partitions().any(|(_, _, state)| !state.contenders.is_empty()) {
+        shell.run(&format!("wait {} beating=1,2,3", image.election_wait_ms() + 2000));
+    }
+    let image = shell.controller.image();
     for (topic, partition, state) in image.partitions() {
         let may_lead = |broker: &NodeId| image.may_lead(*broker);
         let candidate = state.isr.iter().chain(&state.elr).any(may_lead);

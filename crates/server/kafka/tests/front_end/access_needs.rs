@@ -347,6 +347,8 @@ fn of_the_cluster() -> Vec<Case> {
         ManageBackupsRequest { action: 3 } 0 needs Describe Cluster;
         ManageBackupsRequest { action: 8 } 0 needs Alter Cluster;
         ManageBackupsRequest { action: 9 } 0 needs Alter Cluster;
+        ManageScrubRequest { action: 0 } 0 needs Describe Cluster;
+        ManageScrubRequest { action: 1 } 0 needs Alter Cluster;
         ManageMirrorRequest { action: 2 } 0 needs Describe Cluster;
         ManageMirrorRequest { action: 4 } 0 needs Alter Cluster;
         ManageMirrorRequest { action: 5 } 0 needs Alter Cluster;

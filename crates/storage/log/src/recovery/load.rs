@@ -141,17 +141,14 @@ pub(super) fn scan(
     flushed: Offset,
 ) -> Result<(Loaded, Option<Stop>), DiskError> {
     let files = &Arc::clone(&segment.files);
+    let failed = |source| disk_error("reading", files, Part::Log)(source);
     let mut rewrite = Rewrite::new(files, flushed);
     let mut view = segment.view(config);
     view.size = measure(files)?;
     let extent = match view.extent(segment.size, Wait::Allowed) {
         Ok(extent) => extent,
         Err(ReadFault::Disk(error)) => return Err(error),
-        Err(ReadFault::Scan(_)) => {
-            return Err(disk_error("reading", files, Part::Log)(
-                std::io::ErrorKind::Other.into(),
-            ));
-        }
+        Err(ReadFault::Scan(_)) => return Err(failed(std::io::ErrorKind::Other.into())),
     };
     let mut batches = BatchScan::new(extent, Some(segment.end)).up_to_bad_sectors();
     let (mut last_epoch, mut has_markers) = (None, false);
@@ -181,16 +178,12 @@ pub(super) fn scan(
                 has_markers |= batch.header().attributes.is_control();
                 rewrite.add(position, batch)?;
             }
-            Err(ScanError::Io(source)) => return Err(disk_error("reading", files, Part::Log)(source)),
+            Err(ScanError::Io(source)) => return Err(failed(source)),
             Err(ScanError::Invalid { position, .. }) if batches.has_bad_sector_after(position) => {
                 break (position, DamageKind::Unreadable);
             }
             Err(ScanError::Invalid { position, kind, .. }) => break (position, kind),
-            Err(ScanError::WouldBlock) => {
-                return Err(disk_error("reading", files, Part::Log)(
-                    std::io::ErrorKind::WouldBlock.into(),
-                ));
-            }
+            Err(ScanError::WouldBlock) => return Err(failed(std::io::ErrorKind::WouldBlock.into())),
         }
     };
     rewrite.write()?;

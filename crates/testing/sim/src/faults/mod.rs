@@ -27,8 +27,7 @@ use crate::world::{SimEvent, World};
 
 impl World {
     pub fn begin_fault(&mut self, fault: Fault) {
-        let victim = self.victim(&fault);
-        let lasts = fault.lasts;
+        let (victim, lasts) = (self.victim(&fault), fault.lasts);
         let rng = &mut fault.rng();
         if self.trace.is_on() {
             self.say(format_args!("fault"), format_args!("{fault}"));
