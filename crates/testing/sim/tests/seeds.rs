@@ -150,7 +150,7 @@ fn passing_faults_need_no_restart() {
         passing_faults: Some(Switch::On),
         ..plain()
     };
-    let outcomes = outcomes((0..5).chain([50]), options);
+    let outcomes = outcomes((0..5).chain([50, 124]), options);
     for outcome in &outcomes {
         let seed = outcome.plan.seed;
         assert_eq!(
