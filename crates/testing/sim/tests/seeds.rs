@@ -88,7 +88,7 @@ fn a_careless_operator_destroys_no_records() {
         mirroring: Some(Switch::Off),
         ..plain()
     };
-    let outcomes = outcomes((0..7).chain([8, 13, 18, 22]), options);
+    let outcomes = outcomes((0..7).chain([8, 11, 13, 18, 22]), options);
     for outcome in &outcomes {
         let seed = outcome.plan.seed;
         assert_eq!(
