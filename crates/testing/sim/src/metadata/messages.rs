@@ -183,16 +183,19 @@ pub fn report_disk_full(broker: &Broker, epoch: BrokerEpoch) -> Request {
     })
 }
 
-fn set(resource_type: i32, resource: &str, name: &str, value: &str) -> Request {
+fn set(resource_type: i32, resource: &str, settings: &[(&str, &str)]) -> Request {
     Request::IncrementalAlterConfigs(IncrementalAlterConfigsRequest {
         resources: vec![AlterConfigsResource {
             resource_type,
             resource_name: resource.to_owned(),
-            configs: vec![AlterableConfig {
-                name: name.to_owned(),
-                operation: AlterOperation::Set.into(),
-                value: Some(value.to_owned()),
-            }],
+            configs: settings
+                .iter()
+                .map(|&(name, value)| AlterableConfig {
+                    name: name.to_owned(),
+                    operation: AlterOperation::Set.into(),
+                    value: Some(value.to_owned()),
+                })
+                .collect(),
         }],
         validate_only: false,
         replace: false,
@@ -201,11 +204,16 @@ fn set(resource_type: i32, resource: &str, name: &str, value: &str) -> Request {
 
 /// Changes a setting of the whole cluster.
 pub fn set_cluster(name: &str, value: &str) -> Request {
-    set(4, "", name, value)
+    set_all(&[(name, value)])
+}
+
+/// Changes several cluster settings at once.
+pub fn set_all(settings: &[(&str, &str)]) -> Request {
+    set(4, "", settings)
 }
 
 pub fn set_topic(topic: &str, name: &str, value: &str) -> Request {
-    set(2, topic, name, value)
+    set(2, topic, &[(name, value)])
 }
 
 pub fn controlled_shutdown(node: NodeId, epoch: BrokerEpoch) -> Request {

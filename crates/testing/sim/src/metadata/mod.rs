@@ -160,13 +160,12 @@ impl Metadata {
         };
         metadata.commit(random, |overlay| bootstrap(overlay, None, METADATA_LEVEL_MAX))?;
         let time_out = setup.session_timeout / crate::plan::MS;
-        metadata.decide(&messages::set_cluster(
-            "broker.session.timeout.ms",
-            &time_out.to_string(),
-        ))?;
         // An old copy may win once the wait has ended, so seeds with old copies wait for longer than any fault lasts.
         let election_wait = if setup.old_copies { "8000" } else { "100" };
-        metadata.decide(&set_cluster("klamm.election.wait.ms", election_wait))?;
+        metadata.decide(&messages::set_all(&[
+            ("broker.session.timeout.ms", &time_out.to_string()),
+            ("klamm.election.wait.ms", election_wait),
+        ]))?;
         if setup.moves {
             metadata.decide(&set_cluster("cluster.self.healing", &setup.self_healing.to_string()))?;
             metadata.decide(&set_cluster(
