@@ -99,13 +99,16 @@ const NEED_TIERING: [Bug; 5] = [
 const NEED_DISKS: [Bug; 2] = [Bug::SwitchToUnsyncedCopy, Bug::ResumeUnansweredSwitch];
 /// The first seeds that catch the rare bugs, from the table that this test prints. The search begins there and wraps
 /// around, so an outdated entry only costs time.
-const LATE_SEEDS: [(Bug, u64); 12] = [
+const LATE_SEEDS: [(Bug, u64); 15] = [
+    (Bug::TakeAbsenceForDeletion, 62),
+    (Bug::TrustAbortIndex, 31),
+    (Bug::OrderPointsByTime, 41),
     (Bug::LeadOnAfterFailedAppend, 246),
     (Bug::TrustEmptyDirectory, 38),
     (Bug::TrustOldSnapshot, 15),
     (Bug::TrustPageCache, 53),
     (Bug::AcceptLateCopy, 33),
-    (Bug::PromoteAtZeroLag, 93),
+    (Bug::PromoteAtZeroLag, 136),
     (Bug::LeadAgainstTier, 40),
     (Bug::FinishBelowMinimum, 27),
     (Bug::KeepRemovedEligible, 22),
