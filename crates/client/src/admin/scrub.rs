@@ -142,7 +142,7 @@ impl Admin {
     }
 
     /// Has a broker remove its damaged batches of which no copy exists, for good. All other records keep their offsets.
-    /// Returns the segments that it has tried; those with an obstacle are unchanged.
+    /// Returns the segments that the broker has tried. A segment with an obstacle is unchanged.
     ///
     /// # Errors
     /// The broker can't be reached or has no such replica, or the user may not both alter the cluster and delete from

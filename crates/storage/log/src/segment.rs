@@ -38,7 +38,7 @@ pub(crate) struct Segment {
     pub max_timestamp_offset: Offset,
     /// The timestamp of the first batch, from which the age of the segment is counted.
     pub first_timestamp: Timestamp,
-    /// The checksum of the first batch, if it is known. It tells the file from that of another log.
+    /// The checksum of the first batch, if known, which distinguishes this file from a foreign segment.
     pub first_checksum: Option<u32>,
     /// When the first batch was appended in this run of the process, for batches without timestamps.
     pub opened_at: Timestamp,

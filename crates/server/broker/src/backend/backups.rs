@@ -16,7 +16,7 @@ pub trait Backups: Send + Sync {
     /// Lists the restore points in the bucket, newest first. The caller checks access.
     fn points(&self) -> BoxFuture<'_, Result<Vec<ListedPoint>, RequestError>>;
 
-    /// Some of the newest restore point's batches from the first offset on; none if it lacks that offset.
+    /// Some of the newest restore point's batches from the first offset on; none if the point lacks that offset.
     fn batches(
         &self,
         partition: TopicPartition,

@@ -108,7 +108,7 @@ pub struct Attempt {
     pub segment: Offset,
     /// The offsets that this replica cannot read. Empty if only an index or a snapshot is damaged.
     pub damaged: Vec<Range<Offset>>,
-    /// Those of them that no source has supplied.
+    /// The damaged offsets that no source has supplied.
     pub lost: Vec<Range<Offset>>,
     /// After `Ok`, the lost offsets are given up, or would be without the preview.
     pub outcome: Result<(), Obstacle>,
