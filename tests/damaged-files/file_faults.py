@@ -14,6 +14,7 @@ BLOCK_BYTES = 512
 POISON = "~EIO!~"
 
 SEGMENT_FILE = re.compile(r"(\d{20})\.(log|index|timeindex|txnindex|snapshot)")
+TOPIC_ID_FILE = re.compile(r"partition\.metadata\.[\w-]{22}")
 PARTITION_FOLDER = re.compile(r"\w+-\d+")
 PARTITION_FILES = {
     "compacted-offset", "leader-epoch-checkpoint", "partition.metadata", "recopy-offset", "resume-point",
@@ -41,6 +42,8 @@ def partition_kinds(folder: Path) -> dict[str, Path]:
         if match := SEGMENT_FILE.fullmatch(path.name):
             place = "open" if match[1] >= bases[-1] else "first" if match[1] <= bases[0] else "middle"
             kinds[f"{place}.{match[2]}"] = path
+        elif TOPIC_ID_FILE.fullmatch(path.name):
+            kinds["partition.metadata.ID"] = path
         elif path.name in PARTITION_FILES or not TRANSIENT.fullmatch(path.name):
             assert path.name in PARTITION_FILES, f"unknown kind of file: {path}"
             kinds[path.name] = path

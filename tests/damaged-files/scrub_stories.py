@@ -1,5 +1,6 @@
 """Stories of the scrub and its commands."""
 
+import shutil
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
@@ -91,6 +92,7 @@ def give_up(fleet: Fleet) -> None:
     for node in fleet.ids[2:]:
         fleet.stop(node)
         assert fleet.command(GIVE_UP).returncode, "give-up passes while a replica is down"
+        assert "damaged on every remaining broker" in fleet.command("topic move plain-0 --to 1,2 --yes").stdout
         fleet.start(node)
         assert fleet.command("scrub run").returncode, "a refused give-up has removed the damage"
     fleet.run(GIVE_UP)
@@ -116,6 +118,61 @@ def repair_from_bucket(fleet: Fleet) -> None:
     fleet.run("scrub run")
     assert_files_intact(workload)
     assert_healthy(workload)
+
+
+def repair_from_backup(fleet: Fleet) -> None:
+    """One repair needs a restore point from before `bucket reclaim`, and another one finds the bucket unmounted."""
+    workload = filled(fleet)
+    bucket, aside = fleet.folder / "bucket", fleet.folder / "aside"
+    fleet.run("config alter --cluster klamm.backup.max.loss.ms=1h")
+    fleet.run("backup now")
+    fleet.stop(1)
+    shutil.copytree(fleet.data(1), aside)
+    fleet.start(1)
+    fleet.run("backup now")
+    fleet.stop(1)
+    shutil.rmtree(fleet.data(1))
+    aside.rename(fleet.data(1))
+    fleet.start(1)
+    fleet.wait("doctor reports the second writer", lambda: "bucket reclaim" in fleet.command("doctor").stdout)
+    rot(fleet, 1, PLAIN, int(segment(fleet, 1, PLAIN).stem))
+    fleet.run("bucket reclaim --yes")
+    fleet.run("scrub run")
+    assert_files_intact(workload)
+
+    fleet.run("backup now")
+    with fleet.frozen(1):
+        bucket.rename(aside)
+        bucket.mkdir()
+    rot(fleet, 1, PLAIN, int(segment(fleet, 1, PLAIN).stem))
+    assert fleet.command("scrub run").returncode, "the scrub passes although no copy is reachable"
+    assert fleet.command(GIVE_UP).returncode, "give-up passes while the bucket is unmounted"
+    with fleet.frozen(1):
+        shutil.rmtree(bucket)
+        aside.rename(bucket)
+    fleet.run("scrub run")
+    assert_files_intact(workload)
+
+
+def unnamed_copy(fleet: Fleet) -> None:
+    """The only intact copy of a batch lies in a folder whose `partition.metadata` is damaged."""
+    workload = filled(fleet)
+    offset = int(segment(fleet, 1, PLAIN).stem)
+    fleet.stop(*fleet.ids)
+    for node in (2, 3):
+        rot(fleet, node, PLAIN, offset)
+    spoil(fleet.data(1) / str(PLAIN) / "partition.metadata", "flip", Random(fleet.setup.seed))
+    fleet.start(*fleet.ids)
+    assert_healthy(workload)
+
+
+def lost_folder(fleet: Fleet) -> None:
+    filled(fleet)
+    fleet.stop(1)
+    shutil.rmtree(fleet.data(1) / str(PLAIN))
+    fleet.start(1)
+    assert fleet.command("scrub run").returncode, "the scrub passes although a partition has no leader"
+    assert "--election-type unclean" in fleet.command("doctor").stdout
 
 
 def rollback(fleet: Fleet) -> None:
@@ -151,6 +208,9 @@ STORIES: dict[str, tuple[int, Callable[[Fleet], None]]] = {
     "story:give-up-single": (1, give_up),
     "story:give-up-replicated": (3, give_up),
     "story:repair-from-bucket": (1, repair_from_bucket),
+    "story:repair-from-backup": (1, repair_from_backup),
+    "story:unnamed-copy": (3, unnamed_copy),
+    "story:lost-folder": (1, lost_folder),
     "story:rollback": (3, rollback),
     "story:rollback-single": (1, rollback),
 }

@@ -1,7 +1,7 @@
 //! The small files beside the logs: checkpoints of a data directory, and two files in each partition directory.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use klamm_record::crc32c;
 use klamm_types::{Offset, PartitionId, TopicId, TopicPartition};
@@ -98,6 +98,8 @@ pub fn without_checksum(bytes: &[u8]) -> Option<&str> {
 
 /// `partition.metadata`: the topic to which a partition directory belongs, in Kafka's format. This file decides; the
 /// directory's name is only for people.
+///
+/// That format has no checksum, so an empty file `partition.metadata.<topic id>` repeats the id in its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionMetadata {
     pub topic_id: TopicId,
@@ -116,11 +118,52 @@ impl PartitionMetadata {
     /// The file's name.
     pub const FILE: &str = "partition.metadata";
 
-    /// Reads it from a partition directory; `None` if there is none.
+    /// Reads the topic of a partition directory; `None` if no file names one.
     ///
     /// # Errors
-    /// The disk failed, or the file is not of this format.
+    /// The disk failed, or the file is damaged and has no second copy.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<PartitionMetadata>, PartitionMetadataError> {
+        let stored = Self::read_file(disk, dir);
+        if matches!(stored, Ok(Some(stored)) if stored.has_copy(disk, dir)) {
+            return stored;
+        }
+        let entries = disk.list(dir).unwrap_or_default();
+        let mut ids = entries.iter().filter_map(|entry| {
+            let id = entry.name.strip_prefix(Self::FILE)?.strip_prefix('.')?;
+            id.parse().ok()
+        });
+        match (ids.next(), ids.next()) {
+            (Some(topic_id), None) => Ok(Some(PartitionMetadata { topic_id })),
+            _ => stored,
+        }
+    }
+
+    /// Durably writes both files into a partition directory, which must exist.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn write(self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+        self.write_copy(disk, dir)?;
+        let path = dir.join(Self::FILE);
+        let text = format!("version: 0\ntopic_id: {}", self.topic_id);
+        write_atomically(disk, &path, text.as_bytes()).map_err(DiskError::at("writing", &path))
+    }
+
+    /// Replaces whichever of the two files is missing or damaged.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn repair(self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+        if Self::read_file(disk, dir).ok().flatten() != Some(self) {
+            tracing::warn!(path = %dir.display(), "replacing a missing or damaged partition.metadata");
+            self.write(disk, dir)?;
+        } else if !self.has_copy(disk, dir) {
+            self.write_copy(disk, dir)?;
+        }
+        Ok(())
+    }
+
+    fn read_file(disk: &dyn Disk, dir: &Path) -> Result<Option<PartitionMetadata>, PartitionMetadataError> {
         let path = dir.join(Self::FILE);
         let bytes = read_checked_file(disk, &path).map_err(DiskError::at("reading", &path))?;
         bytes
@@ -128,14 +171,19 @@ impl PartitionMetadata {
             .transpose()
     }
 
-    /// Writes it into a partition directory, which must exist; durable when it returns.
-    ///
-    /// # Errors
-    /// The disk failed.
-    pub fn write(self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
-        let path = dir.join(Self::FILE);
-        let text = format!("version: 0\ntopic_id: {}", self.topic_id);
-        write_atomically(disk, &path, text.as_bytes()).map_err(DiskError::at("writing", &path))
+    fn copy_path(self, dir: &Path) -> PathBuf {
+        dir.join(format!("{}.{}", Self::FILE, self.topic_id))
+    }
+
+    fn has_copy(self, disk: &dyn Disk, dir: &Path) -> bool {
+        disk.open(&self.copy_path(dir), OpenMode::Read).is_ok()
+    }
+
+    fn write_copy(self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+        let path = self.copy_path(dir);
+        disk.open(&path, OpenMode::Create)
+            .map(drop)
+            .map_err(DiskError::at("creating", &path))
     }
 
     fn decode(bytes: &[u8]) -> Option<PartitionMetadata> {
@@ -236,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn the_topic_is_read_as_written() {
+    fn the_topic_id_survives_damage_to_either_file() {
         let disk = SimDisk::new();
         let dir = Path::new("/topic-0");
         disk.create_dir(dir).unwrap();
@@ -246,6 +294,18 @@ mod tests {
         };
         metadata.write(&disk, dir).unwrap();
         assert_eq!(PartitionMetadata::read(&disk, dir).unwrap(), Some(metadata));
+        let path = dir.join(PartitionMetadata::FILE);
+        // The first flip breaks the format, and the second one leaves the id of another topic.
+        for position in [0, 25] {
+            assert!(disk.flip_bit(&path, position, 1));
+            assert_eq!(PartitionMetadata::read(&disk, dir).unwrap(), Some(metadata));
+            metadata.repair(&disk, dir).unwrap();
+        }
+        for lost in [metadata.copy_path(dir), path] {
+            disk.remove_file(&lost).unwrap();
+            assert_eq!(PartitionMetadata::read(&disk, dir).unwrap(), Some(metadata));
+            metadata.repair(&disk, dir).unwrap();
+        }
         for bad in [
             "",
             "version: 1\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ",

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use klamm_hosting::{FoundLog, NamedPartition, Roster};
-use klamm_log::{Disk, DiskError, LogConfig};
+use klamm_log::{Disk, DiskError, LogConfig, PartitionMetadata};
 use klamm_types::{DirectoryId, LeaderEpoch, Offset, Timestamp, TopicId, TopicPartition, chain};
 
 use crate::data_dir::{DataDir, Opened};
@@ -88,6 +88,10 @@ impl Recovery {
         for found in directory::list(disk, data)? {
             match found {
                 Found::Partition { name, partition: id } => {
+                    let metadata = PartitionMetadata { topic_id: id.topic };
+                    if let Err(error) = metadata.repair(disk, &data.join(&name)) {
+                        tracing::warn!(error = chain(&error), "a partition has only one copy of its topic id");
+                    }
                     let named = NamedPartition {
                         id,
                         name: name.as_str().into(),

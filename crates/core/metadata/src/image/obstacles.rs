@@ -9,7 +9,8 @@ use crate::history::PartitionEntry;
 const FREE_SPACE: &str = "free space on the full disk";
 const AWAIT_LOGS: &str = "start the brokers that are down, or wait for the unverified election; a lower \
                           klamm.election.wait.ms ends the wait sooner";
-const ACCEPT_LOSS: &str = "if no complete replica can return, accept the loss with an unclean election";
+const ACCEPT_LOSS: &str = "if no complete replica can return, accept the loss with an unclean election: \
+                           `kafka-leader-election.sh --election-type unclean`";
 
 /// The texts name no partition, so that equal obstacles can be grouped.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -302,11 +302,7 @@ impl Reading {
     }
 }
 
-/// Without `partition.metadata`, the next start would not recognise the log.
 fn check_small_files(log: &mut Log, topic_id: TopicId) -> Result<(), DiskError> {
-    let expected = PartitionMetadata { topic_id };
-    if PartitionMetadata::read(&**log.disk(), log.dir()).ok().flatten() != Some(expected) {
-        expected.write(&**log.disk(), log.dir())?;
-    }
+    PartitionMetadata { topic_id }.repair(&**log.disk(), log.dir())?;
     log.scrub_small_files()
 }
