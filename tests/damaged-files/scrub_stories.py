@@ -122,19 +122,21 @@ def repair_from_bucket(fleet: Fleet) -> None:
 
 def repair_from_backup(fleet: Fleet) -> None:
     """One repair needs a restore point from before `bucket reclaim`, and another one finds the bucket unmounted."""
-    workload = filled(fleet)
+    # The delay sets the interval of the heartbeats, whose end `bucket reclaim` waits for.
+    settings = {"tier_delete_delay_ms": 10_000}
+    workload = filled(fleet, **settings)
     bucket, aside = fleet.folder / "bucket", fleet.folder / "aside"
     fleet.run("config alter --cluster klamm.backup.max.loss.ms=1h")
     fleet.run("backup now")
     fleet.stop(1)
     shutil.copytree(fleet.data(1), aside)
-    fleet.start(1)
+    fleet.start(1, **settings)
     fleet.run("backup now")
     fleet.stop(1)
     shutil.rmtree(fleet.data(1))
     aside.rename(fleet.data(1))
-    fleet.start(1)
-    fleet.wait("doctor reports the second writer", lambda: "bucket reclaim" in fleet.command("doctor").stdout)
+    fleet.start(1, **settings)
+    fleet.wait("the other writer is silent", lambda: not fleet.command("bucket reclaim --dry-run").returncode)
     rot(fleet, 1, PLAIN, int(segment(fleet, 1, PLAIN).stem))
     fleet.run("bucket reclaim --yes")
     fleet.run("scrub run")

@@ -132,7 +132,9 @@ impl Attempt {
 pub fn repair(site: &mut impl Site, give_up: Option<GiveUp>) -> Result<Vec<Attempt>, Obstacle> {
     if let Some(segment) = look(site, |replica, log| {
         let lacks_folder = replica.role() == Role::Stopped && !log.disk().has_dir(log.dir());
-        (replica.is_damaged() || lacks_folder).then(|| log.open_segment_base())
+        // Older damage can block the truncation of a lost end, and is then repaired first.
+        let lacks_end = replica.is_damaged() && !replica.awaits_repair();
+        (lacks_end || lacks_folder).then(|| log.open_segment_base())
     })? {
         return Ok(vec![Attempt::without_holes(segment, Err(Obstacle::LostEnd))]);
     }
