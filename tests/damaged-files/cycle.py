@@ -159,7 +159,10 @@ class Cycle:
 
     def while_stopped(self) -> None:
         nodes = self.fleet.ids if self.role in ("all", "survivors") else [self.victim]
-        self.fleet.stop(*nodes)
+        if self.role == "survivors":
+            # Both survivors stay eligible. The story `no-eligible-end` has the other order.
+            self.fleet.stop(self.victim)
+        self.fleet.stop(*(node for node in nodes if node in self.fleet.running))
         self.inflict_all()
         if self.role == "survivors":
             shutil.rmtree(self.fleet.data(self.victim))

@@ -1,6 +1,7 @@
 """Stories of the scrub and its commands."""
 
 import shutil
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
@@ -177,6 +178,24 @@ def lost_folder(fleet: Fleet) -> None:
     assert "--election-type unclean" in fleet.command("doctor").stdout
 
 
+def no_eligible_end(fleet: Fleet) -> None:
+    """Only the replica that stopped first keeps the log's end, and nothing proves that this replica is complete."""
+    workload = filled(fleet)
+    fleet.stop(3)
+    fleet.stop(1, 2)
+    for node in (1, 2):
+        partition_kinds(fleet.data(node) / str(PLAIN))["open.log"].unlink()
+    fleet.start(*fleet.ids)
+    doctor = fleet.command("doctor")
+    assert doctor.returncode and "--election-type unclean" in doctor.stdout, "doctor does not name the election"
+    assert fleet.states()[PLAIN].leader == -1, "a replica leads although it may be incomplete"
+    election = f"--bootstrap-server 127.0.0.1:{fleet.kafka[3]} --election-type unclean --topic plain --partition 0"
+    subprocess.run(["kafka-leader-election", *election.split()], executable=fleet.binary, timeout=60, check=True)
+    audit = Audit(workload)
+    audit.every_leader(1)
+    assert not audit.problems, next(iter(audit.problems.values())).text
+
+
 def rollback(fleet: Fleet) -> None:
     """The older binary founds the cluster, so that the metadata level allows the way back."""
     old, new = fleet.setup.old, fleet.setup.klamm
@@ -213,6 +232,7 @@ STORIES: dict[str, tuple[int, Callable[[Fleet], None]]] = {
     "story:repair-from-backup": (1, repair_from_backup),
     "story:unnamed-copy": (3, unnamed_copy),
     "story:lost-folder": (1, lost_folder),
+    "story:no-eligible-end": (3, no_eligible_end),
     "story:rollback": (3, rollback),
     "story:rollback-single": (1, rollback),
 }

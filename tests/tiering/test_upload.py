@@ -124,7 +124,7 @@ def test_retention_continues_during_an_outage_and_uploads_resume_at_the_log_star
     until("the bucket holds only the retained records", is_settled)
     first = topics.watermarks(cluster, "events")[0]
     assert 4500 < first <= 6000 and topics.read(cluster, "events", first) == list(range(first, 8000))
-    assert node.metric("klamm_tier_delayed_partitions") == 0
+    until("the delay is no longer reported", lambda: node.metric("klamm_tier_delayed_partitions") == 0)
 
 
 @pytest.mark.parametrize("enabled_later", [False, True], ids=["stale-pointer", "enabled-later"])
