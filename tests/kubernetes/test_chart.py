@@ -17,6 +17,7 @@ OTHER_VALUES = (
 )
 VOLUMES = "--set=extraVolumes[0].name=a,extraVolumes[0].secret.secretName=a"
 STORAGE = "--set=storage.disks=3,bucket.url=s3://logs/a,bucket.region=eu-west-1,bucket.secretName=keys"
+STORAGE += ",storage.journal.size=3Gi"
 ROLE = "--set=bucket.url=s3://logs,bucket.credentials=web-identity,serviceAccountName=klamm"
 
 
@@ -79,6 +80,7 @@ def test_each_disk_is_claimed_mounted_and_used_and_the_keys_stay_in_their_secret
     mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
     variables = {each["name"]: each.get("value") or each["valueFrom"] for each in container["env"]}
     assert [claim["metadata"]["name"] for claim in nodes["spec"]["volumeClaimTemplates"]] == list(mounts)
+    assert mounts.pop("journal") == variables["KLAMM_JOURNAL_DIR"]
     assert mounts == {"data": "/var/lib/klamm", "data-2": "/var/lib/klamm-2", "data-3": "/var/lib/klamm-3"}
     assert variables["KLAMM_MORE_DATA_DIRS"] == "/var/lib/klamm-2,/var/lib/klamm-3"
     assert {name.removeprefix("KLAMM_BUCKET_"): value for name, value in variables.items() if "BUCKET" in name} == {

@@ -250,3 +250,31 @@ def test_a_missing_journal_and_a_copied_folder_stop_the_start(start, tmp_path):
     shutil.rmtree(copy)
     cluster.start(1)
     assert read(cluster, "t") == list(range(100))
+
+
+def test_a_journal_on_its_own_volume_must_be_the_current_one_after_a_crash(start, tmp_path):
+    volume = tmp_path / "volume"
+    volume.mkdir()
+    cluster = start(nodes=1, journal_dir=volume, checkpoint_interval_ms=100, partition_threads=3)
+    node, mark = cluster.nodes[1], cluster.nodes[1].disks()[0] / ".needs-external-journal"
+    until("the journal is marked", mark.exists)
+    (journal,) = volume.iterdir()
+    foreign = journal.read_bytes()
+    cluster.stop(1)
+    journal.unlink()
+    cluster.start(1)
+    until("the journal is created anew", lambda: node.metric("klamm_broker_journals_total"))
+    outdated, first_mark = journal.read_bytes(), mark.read_text()
+    create(cluster, "t", settings={})
+    for number in range(5):
+        write(cluster, "t", [number])
+    until("a checkpoint has advanced the mark", lambda: mark.read_text() != first_mark)
+    cluster.kill(1)
+    current = journal.rename(tmp_path / "current")
+    for content, problem in (None, "is missing"), (foreign, "is another journal"), (outdated, "is an outdated copy"):
+        if content:
+            journal.write_bytes(content)
+        assert cluster.attempt("dev start 1").returncode != 0 and f"{journal} {problem}" in node.log()
+    current.rename(journal)
+    cluster.start(1)
+    assert read(cluster, "t") == list(range(5)) and not any(mark.parent.glob("journal*"))

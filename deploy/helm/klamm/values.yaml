@@ -21,6 +21,12 @@ storage:
   size: 100Gi
   # Empty for the default storage class.
   className: ""
+  # A further volume for each node's journal, which about doubles the throughput of small batches on a saturated disk.
+  journal:
+    # Empty for no such volume. 1Gi per disk suffices, unless the volume's speed depends on its size.
+    size: ""
+    # Empty for the class of the other volumes.
+    className: ""
 
 # An existing S3 bucket, for tiered storage and backups.
 bucket:

@@ -26,6 +26,8 @@ pub struct Disk {
     pub usable_bytes: Option<u64>,
     /// An earlier directory of the broker is on the same file system. Only Klamm reports this.
     pub shares_file_system: bool,
+    /// The share of roughly the last minute in which writes waited 10 ms or more for the disk. Only Klamm reports this.
+    pub saturation_percent: u8,
     pub replicas: Vec<DiskReplica>,
     /// The unfinished copies of replicas that are moving here from the broker's other directories.
     pub future_replicas: Vec<DiskReplica>,
@@ -144,6 +146,7 @@ impl Disk {
             total_bytes: known(found.total_bytes),
             usable_bytes: known(found.usable_bytes),
             shares_file_system: found.shares_file_system,
+            saturation_percent: u8::try_from(found.saturation_percent).unwrap_or(0),
             ..Disk::default()
         };
         for topic in &found.topics {

@@ -4,7 +4,12 @@
 //! journal, and large flushes sync their segments. One group commit is written at a time, so a slow disk makes group
 //! commits larger instead of more numerous. A *background sync* later writes journalled batches to their segments, so
 //! that the journal can reuse its space.
+//!
+//! The workers of a disk share its journal, its [`Drain`] and its [`SyncGroups`].
 
+mod drain;
+mod groups;
+mod saturation;
 #[cfg(test)]
 mod syncs_test;
 
@@ -12,8 +17,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_replication::{FlushId, Lane};
+use klamm_types::TopicPartition;
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{Moment, TopicPartition};
+
+pub use self::drain::{Drain, Occupancy};
+pub use self::groups::SyncGroups;
+pub use self::saturation::Saturation;
 
 /// The thresholds of the scheduler.
 #[derive(Clone, Copy, Debug)]
@@ -24,9 +33,13 @@ pub struct Limits {
     pub group_commit_bytes_max: usize,
     /// A log with more unsynced bytes is synced at once, because a large sync delays all other I/O on the disk.
     pub unsynced_bytes_max: u64,
-    /// The interval between background syncs while group commits are being written. A file system such as ext4 blocks
+    /// The interval between a disk's background syncs while group commits are being written. A file system such as ext4 blocks
     /// appends while it commits, and frequent commits are short.
     pub sync_interval: Duration,
+    /// How often a drain that stands still asks for its syncs again.
+    pub retry_interval: Duration,
+    /// After a standstill of this length, nobody waits for the drain, and a full journal falls back to segment syncs.
+    pub stuck_after: Duration,
 }
 
 impl Default for Limits {
@@ -36,6 +49,8 @@ impl Default for Limits {
             group_commit_bytes_max: 4 << 20,
             unsynced_bytes_max: 1 << 20,
             sync_interval: Duration::from_millis(50),
+            retry_interval: Duration::from_millis(100),
+            stuck_after: Duration::from_secs(1),
         }
     }
 }
@@ -72,15 +87,24 @@ pub enum AtRisk {
     NeedsSync,
 }
 
+/// The fate of a worker's part of a group commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Written {
+        /// It is this worker's turn for the disk's periodic background sync.
+        may_sync: bool,
+    },
+    /// The journal has failed, is stuck, or is too small for this part.
+    Refused,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    JournalOpened,
     /// The worker has handled a group of commands, so the requested flushes may start.
-    Start,
-    /// The journal has no room for the planned group commit until more segments are synced.
-    GroupCommitRefused,
-    GroupCommitWritten,
-    GroupCommitFailed,
+    Start {
+        has_journal: bool,
+    },
+    Settled(Outcome),
     /// The journal needs the space of this partition's batches, or the partition has become idle.
     SyncDue(TopicPartition),
     /// After a failure the log stays unsynced, so the journal keeps its batches.
@@ -93,22 +117,18 @@ pub enum Effect {
     Complete(FlushOrder),
     /// Sync the segments, and then tell the replica.
     Flush(FlushOrder),
-    /// Write the batches of [`Scheduler::group_commit`] to the journal. One of the three group commit events MUST
-    /// follow.
+    /// Write the batches of [`Scheduler::group_commit`] to the journal. `Settled` MUST follow.
     WriteGroupCommit,
     /// Sync the segments in the background. `SyncEnded` MUST follow.
     Sync(TopicPartition),
     /// The journal may overwrite this partition's batches.
     Forget(TopicPartition),
-    /// Stop writing to the journal. Its content must stay until the segments are synced.
-    CloseJournal,
 }
 
 /// The flushes and background syncs of one worker.
 #[derive(Debug)]
 pub struct Scheduler {
     limits: Limits,
-    has_journal: bool,
     /// Flushes requested since the last [`Event::Start`].
     requested: Vec<FlushOrder>,
     /// Flushes that wait for the next group commit.
@@ -116,7 +136,6 @@ pub struct Scheduler {
     /// The flushes of the group commit in progress.
     group_commit: Vec<FlushOrder>,
     syncing: BTreeSet<TopicPartition>,
-    last_sync: Moment,
 }
 
 /// Looks up the current state of a log. MUST NOT do I/O.
@@ -126,12 +145,10 @@ impl Scheduler {
     pub fn new(limits: Limits) -> Scheduler {
         Scheduler {
             limits,
-            has_journal: false,
             requested: Vec::new(),
             waiting: Vec::new(),
             group_commit: Vec::new(),
             syncing: BTreeSet::new(),
-            last_sync: Moment::default(),
         }
     }
 
@@ -145,41 +162,36 @@ impl Scheduler {
         &self.group_commit
     }
 
-    pub fn step(&mut self, now: Moment, event: Event, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
+    pub fn step(&mut self, event: Event, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
         match event {
-            Event::JournalOpened => self.has_journal = true,
-            Event::Start => self.start(logs, effects),
-            Event::GroupCommitWritten if self.has_journal => self.group_commit_written(now, logs, effects),
-            Event::GroupCommitWritten | Event::GroupCommitRefused => self.abandon_group_commit(logs, effects),
-            Event::GroupCommitFailed => {
-                self.close_journal(effects);
-                self.abandon_group_commit(logs, effects);
-            }
-            Event::SyncDue(partition) => self.sync(now, partition, logs(partition), effects),
+            Event::Start { has_journal } => self.start(has_journal, logs, effects),
+            Event::Settled(Outcome::Written { may_sync }) => self.group_commit_written(may_sync, logs, effects),
+            Event::Settled(Outcome::Refused) => self.abandon_group_commit(logs, effects),
+            Event::SyncDue(partition) => self.sync(partition, logs(partition), effects),
             Event::SyncEnded(partition) => {
                 self.syncing.remove(&partition);
             }
         }
     }
 
-    fn start(&mut self, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
+    fn start(&mut self, has_journal: bool, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
         for order in self.requested.drain(..) {
             match order.lane {
-                Lane::InSync if self.has_journal => self.waiting.push(order),
+                Lane::InSync if has_journal => self.waiting.push(order),
                 Lane::InSync | Lane::CatchUp => effects.extend(without_journal(order, logs(order.partition))),
             }
         }
         if self.group_commit.is_empty() {
-            self.plan_group_commit(logs, effects);
+            self.plan_group_commit(has_journal, logs, effects);
         }
     }
 
-    fn plan_group_commit(&mut self, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
+    fn plan_group_commit(&mut self, has_journal: bool, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
         let (first, mut group_commit_bytes) = (effects.len(), 0);
         self.waiting.retain(|&order| {
             let state = logs(order.partition);
             let at_risk = match state {
-                LogState::Unsynced { at_risk, .. } if self.has_journal => at_risk,
+                LogState::Unsynced { at_risk, .. } if has_journal => at_risk,
                 _ => AtRisk::NeedsSync,
             };
             match at_risk {
@@ -201,7 +213,7 @@ impl Scheduler {
         }
     }
 
-    fn group_commit_written(&mut self, now: Moment, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
+    fn group_commit_written(&mut self, may_sync: bool, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
         let mut group_commit = std::mem::take(&mut self.group_commit);
         let mut largest = None;
         for order in group_commit.drain(..) {
@@ -212,15 +224,15 @@ impl Scheduler {
             if let LogState::Unsynced { bytes, .. } = state {
                 largest = largest.max(Some((bytes, order.partition)));
                 if bytes > self.limits.unsynced_bytes_max {
-                    self.sync(now, order.partition, state, effects);
+                    self.sync(order.partition, state, effects);
                 }
             }
         }
         self.group_commit = group_commit;
         if let Some((_, partition)) = largest
-            && now.since(self.last_sync) >= self.limits.sync_interval
+            && may_sync
         {
-            self.sync(now, partition, logs(partition), effects);
+            self.sync(partition, logs(partition), effects);
         }
     }
 
@@ -230,13 +242,7 @@ impl Scheduler {
         }
     }
 
-    fn close_journal(&mut self, effects: &mut Vec<Effect>) {
-        if std::mem::take(&mut self.has_journal) {
-            effects.push(Effect::CloseJournal);
-        }
-    }
-
-    fn sync(&mut self, now: Moment, partition: TopicPartition, state: LogState, effects: &mut Vec<Effect>) {
+    fn sync(&mut self, partition: TopicPartition, state: LogState, effects: &mut Vec<Effect>) {
         if is_planted(Bug::FreeJournalEarly) {
             effects.push(Effect::Forget(partition));
         }
@@ -246,7 +252,6 @@ impl Scheduler {
             LogState::Gone | LogState::Synced => effects.push(Effect::Forget(partition)),
             LogState::Unsynced { .. } => {
                 self.syncing.insert(partition);
-                self.last_sync = now;
                 effects.push(Effect::Sync(partition));
             }
         }

@@ -27,7 +27,7 @@ use crate::api::metadata::AutoCreate;
 use crate::api::streams_groups::Attempts;
 use crate::audit::Audit;
 use crate::failed_logins::FailedLogins;
-use crate::fetch_sessions::{Limits, Sessions};
+use crate::fetch_sessions::{self, Limits, Sessions};
 use crate::loggers::LoggerLevels;
 use crate::metrics::Metrics;
 use crate::net::{Budget, Listener};
@@ -37,6 +37,7 @@ use crate::quotas::{Account, Buckets};
 use crate::refused_batches::RefusedBatches;
 use crate::session::Session;
 use crate::settings::Settings;
+use crate::shards::Shards;
 use crate::share_sessions::{self, ConnectionId};
 
 /// Memory for requests before the login, over all connections. Each also has 4 KiB of its own, in which passwords and most
@@ -78,8 +79,8 @@ pub(crate) struct Shared {
     pub prompts: Prompts,
     pub logger_levels: watch::Sender<LoggerLevels>,
     failed_logins: Mutex<FailedLogins>,
-    fetch_sessions: Mutex<Sessions>,
-    share_sessions: Mutex<share_sessions::Sessions>,
+    fetch_sessions: Shards<Sessions>,
+    share_sessions: Shards<share_sessions::Sessions>,
     next_connection: AtomicU64,
     started: Instant,
 }
@@ -116,6 +117,8 @@ impl Shared {
             auto_create: AutoCreate::default(),
             streams_topics: Mutex::default(),
             buckets: Arc::new(Buckets::new(metrics.clone())),
+            fetch_sessions: Shards::new(&metrics.fetch_sessions, || Sessions::new(limits)),
+            share_sessions: Shards::new(&metrics.share_sessions, || share_sessions::Sessions::new(share_limits)),
             metrics,
             passwords: Passwords::default(),
             login_log: LogLimit::default(),
@@ -124,8 +127,6 @@ impl Shared {
             prompts: Prompts::default(),
             logger_levels: watch::Sender::default(),
             failed_logins: Mutex::default(),
-            fetch_sessions: Mutex::new(Sessions::new(limits)),
-            share_sessions: Mutex::new(share_sessions::Sessions::new(share_limits)),
             next_connection: AtomicU64::new(0),
             started: Instant::now(),
         }
@@ -146,26 +147,32 @@ impl Shared {
         self.buckets.admit_connection(&quotas, address).await
     }
 
-    /// Takes a decision of the fetch sessions, and updates their figures.
-    pub fn with_fetch_sessions<T>(&self, decide: impl FnOnce(&mut Sessions, Moment) -> T) -> T {
-        let mut sessions = self.fetch_sessions.lock();
-        let now = self.now();
-        let decided = decide(&mut sessions, now);
-        *self.metrics.fetch_sessions.lock() = sessions.counts();
-        decided
+    /// Takes a decision about the fetch session with this id.
+    pub fn with_fetch_sessions<T>(&self, id: i32, decide: impl FnOnce(&mut Sessions, Moment) -> T) -> T {
+        self.fetch_sessions
+            .with(fetch_sessions::shard_key(id), |sessions| decide(sessions, self.now()))
     }
 
-    /// Takes a decision of the share sessions, and releases the record locks of the sessions that have ended.
-    pub fn with_share_sessions<T>(&self, decide: impl FnOnce(&mut share_sessions::Sessions) -> T) -> T {
-        let mut sessions = self.share_sessions.lock();
-        let decided = decide(&mut sessions);
-        // The mutex is still held, so a fetch of the member's next session cannot overtake the release.
+    /// Takes a decision about a member's share session.
+    pub fn with_share_sessions<T>(
+        &self,
+        key: &share_sessions::Key,
+        decide: impl FnOnce(&mut share_sessions::Sessions) -> T,
+    ) -> T {
+        self.share_sessions.with(key, |sessions| {
+            let decided = decide(sessions);
+            self.release_ended(sessions);
+            decided
+        })
+    }
+
+    /// Releases the record locks of ended sessions. Their shard is still locked, so a fetch of the member's next session
+    /// cannot overtake the release.
+    fn release_ended(&self, sessions: &mut share_sessions::Sessions) {
         for ended in sessions.take_ended() {
             self.backend
                 .release_locks(&ended.key.group, &ended.key.member, &ended.partitions);
         }
-        *self.metrics.share_sessions.lock() = sessions.counts();
-        decided
     }
 
     /// The node settings that were changed at run time.
@@ -262,10 +269,11 @@ impl Client {
     /// Makes up for a pause of this connection, during which its share sessions cannot acknowledge records.
     pub fn extend_locks(&self, pause: Duration) {
         if let Some(&connection) = self.share_connection.with_sessions.get() {
-            for (key, partitions) in self
-                .shared
-                .with_share_sessions(|sessions| sessions.of_connection(connection))
-            {
+            let mut own = Vec::new();
+            self.shared
+                .share_sessions
+                .for_each(|sessions| own.extend(sessions.of_connection(connection)));
+            for (key, partitions) in own {
                 self.shares().extend_locks(&key.group, &key.member, &partitions, pause);
             }
         }
@@ -283,8 +291,10 @@ impl Client {
             tokio::spawn(self.groups().coordinate(call));
         }
         if let Some(&connection) = self.share_connection.with_sessions.get() {
-            self.shared
-                .with_share_sessions(|sessions| sessions.disconnect(connection));
+            self.shared.share_sessions.for_each(|sessions| {
+                sessions.disconnect(connection);
+                self.shared.release_ended(sessions);
+            });
         }
     }
 

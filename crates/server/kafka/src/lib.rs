@@ -30,6 +30,7 @@ mod refused_batches;
 mod sender;
 mod session;
 mod settings;
+mod shards;
 mod share_sessions;
 mod topics;
 

@@ -1,7 +1,6 @@
 //! The front end's metrics: connections, bytes, and for each API the duration of requests and the errors in responses.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -13,7 +12,8 @@ use klamm_wire::{ApiKey, Response};
 use parking_lot::Mutex;
 
 use crate::access::Refusals;
-use crate::{advertised, fetch_sessions, share_sessions};
+use crate::advertised;
+use crate::shards::Totals;
 
 klamm_broker::definitions! {
     "klamm_kafka_";
@@ -79,10 +79,10 @@ pub struct Metrics {
     pub(crate) sent_bytes: Counter,
     pub(crate) prompts: Counter,
     pub(crate) streams_topic_failures: Counter,
-    pub(crate) fetch_sessions: Mutex<fetch_sessions::Counts>,
-    pub(crate) share_sessions: Mutex<share_sessions::Counts>,
+    pub(crate) fetch_sessions: Totals,
+    pub(crate) share_sessions: Totals,
     pub(crate) refusals: Mutex<Refusals>,
-    pub(crate) quota_buckets: AtomicUsize,
+    pub(crate) quota_buckets: Totals,
     throttle_times: [Histogram; quota::Kind::ALL.len()],
 }
 
@@ -139,10 +139,10 @@ impl Default for Metrics {
             sent_bytes: Counter::default(),
             prompts: Counter::default(),
             streams_topic_failures: Counter::default(),
-            fetch_sessions: Mutex::default(),
-            share_sessions: Mutex::default(),
+            fetch_sessions: Totals::default(),
+            share_sessions: Totals::default(),
             refusals: Mutex::default(),
-            quota_buckets: AtomicUsize::default(),
+            quota_buckets: Totals::default(),
             throttle_times: Default::default(),
         }
     }
@@ -195,8 +195,8 @@ impl Metrics {
                 }
             }
         }
-        let buckets = self.quota_buckets.load(Ordering::Relaxed);
-        let sessions = *self.fetch_sessions.lock();
+        let buckets = self.quota_buckets.get().entries;
+        let sessions = self.fetch_sessions.get();
         let open = self.connections.get().saturating_sub(self.closed.get());
         let responses = self.responses.get();
         let response_bytes = responses.map_or(0, |memory| memory.used_bytes());
@@ -215,13 +215,10 @@ impl Metrics {
             Family::single(&RESPONSE_SHORTAGES, Value::Count(shortages)),
             Family::single(&RECEIVED, self.received_bytes.value()),
             Family::single(&SENT, self.sent_bytes.value()),
-            Family::single(&FETCH_SESSIONS, Value::Gauge(sessions.sessions as f64)),
+            Family::single(&FETCH_SESSIONS, Value::Gauge(sessions.entries as f64)),
             Family::single(&FETCH_SESSION_PARTITIONS, Value::Gauge(sessions.partitions as f64)),
-            Family::single(&FETCH_SESSIONS_EVICTED, Value::Count(sessions.evicted)),
-            Family::single(
-                &SHARE_SESSIONS,
-                Value::Gauge(self.share_sessions.lock().sessions as f64),
-            ),
+            Family::single(&FETCH_SESSIONS_EVICTED, Value::Count(sessions.evicted as u64)),
+            Family::single(&SHARE_SESSIONS, Value::Gauge(self.share_sessions.get().entries as f64)),
             Family::single(&PROMPTS, self.prompts.value()),
             Family::single(&STREAMS_TOPIC_FAILURES, self.streams_topic_failures.value()),
             Family::single(&LOGINS_REFUSED, self.refused_logins.value()),

@@ -155,6 +155,7 @@ async fn describe_directories(partitions: Partitions) -> Vec<DataDirectory> {
             total_bytes: status.room.map(|room| room.capacity),
             usable_bytes: status.room.map(|room| room.available),
             file_system: status.file_system,
+            saturation_percent: status.saturation_percent,
             replicas: replicas.collect(),
             failure,
         });

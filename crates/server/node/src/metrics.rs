@@ -87,6 +87,8 @@ klamm_broker::definitions! {
     DISK_LEVEL = "broker_disk_level": Gauge, "", ["level"];
     /// Age of the oldest unfinished flush; it grows when the disk stalls.
     OLDEST_FLUSH = "broker_oldest_flush_seconds": Gauge, "seconds", [];
+    /// The share of roughly the last minute in which writes waited 10 ms or more for the disk; with several, the worst.
+    DISK_SATURATION = "broker_disk_saturation": Gauge, "", [];
     /// The high watermark, reported by the leader: the offset of the next record that consumers will see.
     HIGH_WATERMARK = "partition_high_watermark": Gauge, "offset", ["topic", "partition"];
     /// The first readable offset of a partition, reported by the leader.
@@ -172,6 +174,14 @@ impl Node {
             }
             let oldest = broker.partitions.oldest_flush().unwrap_or_default();
             families.push(Family::single(&OLDEST_FLUSH, Value::Gauge(oldest.as_secs_f64())));
+            let percent = broker
+                .partitions
+                .directories()
+                .iter()
+                .map(|one| one.saturation_percent)
+                .max();
+            let saturation = f64::from(percent.unwrap_or(0)) / 100.0;
+            families.push(Family::single(&DISK_SATURATION, Value::Gauge(saturation)));
             families.extend(groups(self, broker).await);
             families.extend(transactions(broker).await);
             families.extend(broker.partitions.metrics().families());

@@ -290,6 +290,7 @@ impl Starting {
             directory_hang_timeout: Duration::from_millis(self.config.data_dir_hang_timeout_ms),
             flush_threads: budgets.flush_threads,
             journal_bytes: self.config.journal_bytes,
+            journal_dir: self.config.journal_dir.clone(),
             redirects_consumers: self.config.replica_selector_class.is_some(),
             slow_request: Duration::from_millis(self.config.slow_request_ms),
             catch_up_disk_percent: self.config.catch_up_disk_percent,

@@ -207,6 +207,12 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// full disk.
     fn allocate(&self, size: u64) -> io::Result<()>;
 
+    /// Sends the changed pages to the device and waits for them, without making anything durable. An error counts as a
+    /// failed [`DiskFile::sync_data`], because the system does not report it again.
+    fn write_back(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Makes the bytes and the length durable. MUST NOT return before they are. After an error the caller MUST NOT
     /// retry and trust a later success: the operating system may have dropped the unwritten pages.
     fn sync_data(&self) -> io::Result<()>;

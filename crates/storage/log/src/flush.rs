@@ -199,6 +199,7 @@ pub struct FlushJob {
     /// Unflushed bytes below `to`.
     bytes: u64,
     revision: u64,
+    is_written_back: bool,
 }
 
 /// The result of a flush: the log below `offset` is on the disk.
@@ -212,6 +213,35 @@ pub struct FlushedTo {
 }
 
 impl FlushJob {
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Sends the batches to the device. If several jobs do so before any of them runs, one commit of the file system
+    /// serves them all.
+    ///
+    /// # Errors
+    /// As [`FlushJob::run`].
+    pub fn write_back(mut self) -> Result<FlushJob, FlushError> {
+        let syncing = self.shared.lock_syncs();
+        if self.shared.failure() != Some(Failure::Flush) && self.revision == self.shared.revision() {
+            let write = |FlushPart { files, .. }: &FlushPart| {
+                self.write_deferred(files)?;
+                let written = files
+                    .open_if_present(Part::Log)?
+                    .map_or(Ok(()), |file| file.write_back());
+                written.map_err(disk_error("syncing", files, Part::Log))
+            };
+            self.parts
+                .iter()
+                .try_for_each(write)
+                .map_err(|error| self.fail(error))?;
+            self.is_written_back = true;
+        }
+        drop(syncing);
+        Ok(self)
+    }
+
     /// Syncs the files. Waits for the disk, and for another job or truncation of the same log.
     ///
     /// # Errors
@@ -237,18 +267,25 @@ impl FlushJob {
         if last_sync.is_some_and(|(revision, to)| revision == self.revision && to > self.to) {
             return Ok(done(0));
         }
-        match self.sync() {
-            Ok(syncs) => {
-                *last_sync = Some((self.revision, self.to));
-                Ok(done(syncs))
-            }
-            Err(error) => {
-                if !error.is_shortage() {
-                    self.shared.fail(Failure::Flush);
-                }
-                Err(FlushError::Disk(error))
-            }
+        let syncs = self.sync().map_err(|error| self.fail(error))?;
+        *last_sync = Some((self.revision, self.to));
+        Ok(done(syncs))
+    }
+
+    /// The caller MUST still hold the lock of the syncs.
+    fn fail(&self, error: DiskError) -> FlushError {
+        if !error.is_shortage() {
+            self.shared.fail(Failure::Flush);
         }
+        FlushError::Disk(error)
+    }
+
+    /// After a writeback, only newer batches are deferred, and writing them would cost another commit.
+    fn write_deferred(&self, files: &SegmentFiles) -> Result<(), DiskError> {
+        if self.is_written_back || is_planted(Bug::SyncWithoutDeferred) {
+            return Ok(());
+        }
+        files.write_deferred(self.caching)
     }
 
     fn sync(&self) -> Result<u32, DiskError> {
@@ -260,9 +297,7 @@ impl FlushJob {
             if is_planted(Bug::FlushOpenSegmentOnly) && !matches!(part.kind, PartKind::Open) {
                 continue;
             }
-            if !is_planted(Bug::SyncWithoutDeferred) {
-                part.files.write_deferred(self.caching)?;
-            }
+            self.write_deferred(&part.files)?;
             sync_file(&part.files, Part::Log)?;
             syncs += 1;
             if let Some(bytes) = &part.evict
@@ -350,6 +385,7 @@ impl Log {
             to: self.log_end_offset(),
             bytes: self.unflushed_bytes,
             revision: self.shared.revision(),
+            is_written_back: false,
         })
     }
 

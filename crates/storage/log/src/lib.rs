@@ -83,8 +83,8 @@ pub use error::{AppendError, ChangeError, Damage, DamageKind, DiskError, Failure
 pub use excerpt::{Bookmark, Excerpt, SegmentPart};
 pub use flush::{FlushJob, FlushedTo};
 pub use journal::{
-    Finished, GROUP_COMMIT_BYTES_MAX, GroupCommit, Journal, JournalContent, JournalRing, JournalWrite, Journalled,
-    Spare,
+    Finished, GROUP_COMMIT_BYTES_MAX, GroupCommit, Journal, JournalContent, JournalRing, JournalStamp, JournalWrite,
+    Journalled, Spare,
 };
 pub use log::{Appended, Log};
 pub use read::{ColdRead, Read};

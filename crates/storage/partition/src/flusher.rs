@@ -1,18 +1,18 @@
-//! Connects the sync scheduler of `klamm-hosting` to a worker's logs and journal.
+//! Connects the sync scheduler of `klamm-hosting` to a worker's logs and its disk's journal.
 //!
 //! The flusher turns the scheduler's effects into jobs and applies their results. It never waits for the disk: the
-//! broker runs the jobs on threads or io_uring, and the simulation runs them after a random delay.
+//! broker runs the jobs on threads, and the simulation runs them after a random delay.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
-use klamm_hosting::syncs::{self, AtRisk, Effect, FlushOrder, Limits, LogState, Scheduler};
-use klamm_log::{
-    FlushError, FlushJob, FlushedTo, GROUP_COMMIT_BYTES_MAX, GroupCommit, Journal, JournalWrite, Journalled, Log, Spare,
-};
+use klamm_hosting::syncs::{self, AtRisk, Effect, FlushOrder, LogState, Outcome, Scheduler};
+use klamm_log::{FlushError, FlushJob, FlushedTo, GroupCommit, Journalled, Log};
 use klamm_replication::{Event, IoFault};
 use klamm_types::{Moment, TopicPartition, chain};
 
 use crate::fault_of;
+use crate::shared_journal::SharedJournal;
 
 /// The logs of one worker.
 pub trait Logs {
@@ -30,6 +30,10 @@ pub enum FlushTask {
     Notify(TopicPartition, Event),
     /// Run the job, and pass its result to [`Flusher::finished`].
     Run(DiskJob),
+    /// A part waits in the journal. Call [`SharedJournal::start`] soon.
+    Submitted,
+    /// A log has left the journal's older half. Call [`SharedJournal::start`], and wake the waiting writers.
+    Drained,
 }
 
 /// Work that waits for the disk.
@@ -39,7 +43,6 @@ pub enum DiskJob {
     Flush(FlushOrder, FlushJob),
     /// A background sync.
     Sync(TopicPartition, FlushJob),
-    GroupCommit(JournalWrite),
 }
 
 /// The result of a [`DiskJob`].
@@ -47,7 +50,6 @@ pub enum DiskJob {
 pub enum DiskResult {
     Flush(FlushOrder, Result<FlushedTo, FlushError>),
     Sync(TopicPartition, Result<FlushedTo, FlushError>),
-    GroupCommit(std::io::Result<Spare>),
 }
 
 impl DiskJob {
@@ -55,7 +57,6 @@ impl DiskJob {
         match self {
             DiskJob::Flush(order, job) => DiskResult::Flush(order, job.run()),
             DiskJob::Sync(partition, job) => DiskResult::Sync(partition, job.run()),
-            DiskJob::GroupCommit(write) => DiskResult::GroupCommit(write.run()),
         }
     }
 }
@@ -64,37 +65,26 @@ impl DiskJob {
 #[derive(Debug)]
 pub struct Flusher {
     scheduler: Scheduler,
-    /// `None` while the journal is being created, or if the disk is too small.
-    journal: Option<Journal>,
-    /// The journal takes no more group commits, but may still have the only durable copy of some batches.
-    has_journal_failed: bool,
+    journal: Arc<SharedJournal>,
+    /// The number by which the journal knows this worker.
+    worker: usize,
     /// How far the group commit in progress makes each of its logs durable.
     journalled: Vec<(TopicPartition, Journalled)>,
     tasks: VecDeque<FlushTask>,
-    /// These two are empty between calls, and kept to save allocations.
-    group_commit: GroupCommit,
+    /// Empty between calls, and kept to save allocations.
     effects: Vec<Effect>,
 }
 
 impl Flusher {
-    pub fn new(limits: Limits) -> Flusher {
-        let is_readable = limits.group_commit_bytes_max <= GROUP_COMMIT_BYTES_MAX
-            && limits.partition_bytes_max < GROUP_COMMIT_BYTES_MAX;
-        assert!(is_readable, "recovery takes a larger round for damage");
+    pub fn new(journal: Arc<SharedJournal>, worker: usize) -> Flusher {
         Flusher {
-            scheduler: Scheduler::new(limits),
-            journal: None,
-            has_journal_failed: false,
+            scheduler: Scheduler::new(journal.limits),
+            journal,
+            worker,
             journalled: Vec::new(),
             tasks: VecDeque::new(),
-            group_commit: GroupCommit::default(),
             effects: Vec::new(),
         }
-    }
-
-    pub fn use_journal(&mut self, now: Moment, journal: Journal, logs: &dyn Logs) {
-        self.journal = Some(journal);
-        self.step(now, syncs::Event::JournalOpened, logs);
     }
 
     /// Queues a flush until the next [`Flusher::start`].
@@ -104,7 +94,8 @@ impl Flusher {
 
     /// Starts the flushes that can start. MUST be called after requests and after results.
     pub fn start(&mut self, now: Moment, logs: &dyn Logs) {
-        self.step(now, syncs::Event::Start, logs);
+        let has_journal = self.journal.is_open();
+        self.step(now, syncs::Event::Start { has_journal }, logs);
     }
 
     /// Takes the next task. Tasks refer to the logs as they are now, so the owner MUST take them all after each call.
@@ -122,32 +113,19 @@ impl Flusher {
         self.step(now, syncs::Event::SyncDue(partition), logs);
     }
 
-    /// Syncs the logs that still block the journal's older half, for example because they were being truncated.
-    /// A failed journal needs all its logs synced.
-    pub fn sync_overdue(&mut self, now: Moment, logs: &dyn Logs) {
-        let Some(journal) = &self.journal else { return };
-        let awaiting_sync = if self.has_journal_failed {
-            journal.holding().collect()
-        } else {
-            journal.awaiting_sync().collect()
-        };
-        self.sync_all(now, awaiting_sync, logs);
-    }
-
-    /// Closes a failed journal once the segments have all its batches. Returns true if the owner may now create it anew.
-    pub fn release_failed_journal(&mut self) -> bool {
-        let released = self
-            .journal
-            .take_if(|journal| self.has_journal_failed && journal.holding().next().is_none());
-        self.has_journal_failed &= released.is_none();
-        released.is_some()
-    }
-
     /// Frees the journal space of a released partition.
-    pub fn forget(&mut self, partition: TopicPartition) {
-        if let Some(journal) = &mut self.journal {
-            journal.forget(partition);
+    pub fn forget(&mut self, now: Moment, partition: TopicPartition) {
+        self.free(now, partition, None);
+    }
+
+    /// Ends the worker's part of a group commit.
+    pub fn settle(&mut self, now: Moment, outcome: Outcome, logs: &mut dyn Logs) {
+        for (partition, done) in self.journalled.drain(..).filter(|_| outcome != Outcome::Refused) {
+            if let Some(log) = logs.log_mut(partition) {
+                log.journal_done(done);
+            }
         }
+        self.step(now, syncs::Event::Settled(outcome), logs);
     }
 
     /// Applies the result of a job.
@@ -155,7 +133,7 @@ impl Flusher {
         match result {
             DiskResult::Flush(FlushOrder { partition, flush, .. }, result) => {
                 let Some(log) = logs.log_mut(partition) else { return };
-                self.segments_synced(partition, log, &result);
+                self.segments_synced(now, partition, log, &result);
                 let event = match result {
                     Ok(FlushedTo { offset, .. }) => Event::FlushedTo { flush, offset },
                     Err(error) => Event::FlushFailed {
@@ -166,8 +144,9 @@ impl Flusher {
                 self.tasks.push_back(FlushTask::Notify(partition, event));
             }
             DiskResult::Sync(partition, result) => {
+                let has_succeeded = result.is_ok();
                 if let Some(log) = logs.log_mut(partition) {
-                    self.segments_synced(partition, log, &result);
+                    self.segments_synced(now, partition, log, &result);
                     let fault = result.err().map(|error| fault_of(&error));
                     // After a shortage, the journal asks for the sync again when it needs the space.
                     if let Some(fault) = fault.filter(|&fault| fault != IoFault::Shortage) {
@@ -176,32 +155,25 @@ impl Flusher {
                     }
                 }
                 self.step(now, syncs::Event::SyncEnded(partition), logs);
-            }
-            DiskResult::GroupCommit(Ok(spare)) => {
-                if let Some(journal) = &mut self.journal {
-                    journal.written(spare);
-                    for &(partition, done) in &self.journalled {
-                        if let Some(log) = logs.log_mut(partition) {
-                            log.journal_done(done);
-                        }
-                    }
+                // The job may be older than the drain.
+                if has_succeeded && self.journal.awaits(partition) {
+                    self.sync(now, partition, logs);
                 }
-                self.step(now, syncs::Event::GroupCommitWritten, logs);
-            }
-            DiskResult::GroupCommit(Err(error)) => {
-                tracing::error!(%error, "writing the journal failed; falling back to syncing segments");
-                self.step(now, syncs::Event::GroupCommitFailed, logs);
             }
         }
     }
 
-    fn segments_synced(&mut self, partition: TopicPartition, log: &mut Log, result: &Result<FlushedTo, FlushError>) {
+    fn segments_synced(
+        &mut self,
+        now: Moment,
+        partition: TopicPartition,
+        log: &mut Log,
+        result: &Result<FlushedTo, FlushError>,
+    ) {
         match result {
             Ok(flushed) => {
                 log.flush_done(*flushed);
-                if let Some(journal) = &mut self.journal {
-                    journal.segments_synced(partition, log);
-                }
+                self.free(now, partition, Some(log));
             }
             Err(FlushError::Disk(error)) if error.is_shortage() => tracing::debug!(%error, "a flush is postponed"),
             // The first error has been logged.
@@ -213,18 +185,16 @@ impl Flusher {
         }
     }
 
-    fn sync_all(&mut self, now: Moment, mut partitions: Vec<TopicPartition>, logs: &dyn Logs) {
-        // The journal lists partitions in hash order, and a simulation must be repeatable.
-        partitions.sort_unstable();
-        for partition in partitions {
-            self.sync(now, partition, logs);
+    fn free(&mut self, now: Moment, partition: TopicPartition, log: Option<&Log>) {
+        if self.journal.free(now, partition, log) {
+            self.tasks.push_back(FlushTask::Drained);
         }
     }
 
     fn step(&mut self, now: Moment, event: syncs::Event, logs: &dyn Logs) {
         let mut effects = std::mem::take(&mut self.effects);
         let states = |partition| state_of(logs, partition);
-        self.scheduler.step(now, event, &states, &mut effects);
+        self.scheduler.step(event, &states, &mut effects);
         for effect in effects.drain(..) {
             let task = self.perform(now, effect, logs);
             self.tasks.extend(task);
@@ -241,32 +211,33 @@ impl Flusher {
             }
             Effect::Flush(order) => return Some(FlushTask::Run(DiskJob::Flush(order, job(order.partition)?))),
             Effect::Sync(partition) => return Some(FlushTask::Run(DiskJob::Sync(partition, job(partition)?))),
-            Effect::WriteGroupCommit => self.write_group_commit(now, logs),
-            Effect::Forget(partition) => self.forget(partition),
-            Effect::CloseJournal => self.has_journal_failed = true,
+            Effect::WriteGroupCommit => match self.collect_part(logs) {
+                Some(part) => {
+                    self.journal.submit(self.worker, part);
+                    return Some(FlushTask::Submitted);
+                }
+                None => self.step(now, syncs::Event::Settled(Outcome::Refused), logs),
+            },
+            Effect::Forget(partition) => self.forget(now, partition),
         }
         None
     }
 
-    fn write_group_commit(&mut self, now: Moment, logs: &dyn Logs) {
-        match self.place_group_commit(logs) {
-            Some(write) => self.tasks.push_back(FlushTask::Run(DiskJob::GroupCommit(write))),
-            None => {
-                self.group_commit = GroupCommit::default();
-                self.step(now, syncs::Event::GroupCommitRefused, logs);
-            }
-        }
-        let awaiting_sync = self.journal.as_mut().map(Journal::take_awaiting_sync);
-        self.sync_all(now, awaiting_sync.unwrap_or_default(), logs);
-    }
-
-    fn place_group_commit(&mut self, logs: &dyn Logs) -> Option<JournalWrite> {
+    fn collect_part(&mut self, logs: &dyn Logs) -> Option<GroupCommit> {
+        let mut part = GroupCommit::default();
         self.journalled.clear();
         for &FlushOrder { partition, .. } in self.scheduler.group_commit() {
-            let done = self.group_commit.add(partition, logs.log(partition)?)?;
+            let done = part.add(partition, logs.log(partition)?)?;
             self.journalled.push((partition, done));
         }
-        self.journal.as_mut()?.place(&mut self.group_commit)
+        Some(part)
+    }
+}
+
+/// The journal cannot be drained without this worker, and the next run waits for its file.
+impl Drop for Flusher {
+    fn drop(&mut self) {
+        self.journal.close();
     }
 }
 

@@ -70,12 +70,9 @@ fn complete(future: &mut FutureReplica, log: &mut Log, state: OpenedLog) -> Resu
 fn after_power_cut(disk: &SimDisk) -> Option<(Log, OpenedLog)> {
     disk.crash(&mut |_| 0);
     disk.take_faults();
-    let layout = JournalLayout {
-        count: 1,
-        owner: &|_| 0,
-    };
+    let layout = JournalLayout::default();
     let data = data_dir(disk);
-    let recovery = Recovery::begin(Arc::clone(&data), LastStop::Unclean, &layout).unwrap();
+    let recovery = Recovery::begin(Arc::clone(&data), LastStop::Unclean, layout).unwrap();
     let scan = recovery.scan().unwrap();
     for path in scan.leftovers {
         data.remove(&path, &mut || ());
@@ -192,7 +189,7 @@ fn the_journal_of_an_earlier_stay_does_not_replay_into_a_returned_log() {
         let mut journal = Journal::create(&home, Path::new("/journal.0"), (64 << 10, 5), &mut || ()).unwrap();
         let mut group_commit = GroupCommit::default();
         assert!(group_commit.add(named("t-0").id, &log).is_some());
-        journal.place(&mut group_commit).unwrap().run().unwrap();
+        journal.place(group_commit).unwrap().run().unwrap();
 
         let mut moved = complete(&mut future(&data_dir(&away)), &mut log, OpenedLog::default()).unwrap();
         data.retire(&named("t-0"), Some(log), Disposal::Delete).unwrap();

@@ -1,11 +1,11 @@
-//! The journal files of a data directory, one for each worker: reads them after a crash, and decides which of them the
-//! new run may write.
+//! The journal files of a data directory: reads them after a crash, and decides whether the new run may write one.
 //!
-//! A partition never has batches in two journals, because recovery could not tell which batches are newer. So when a
-//! partition gets another worker, its old journal is made void before any journal is written.
+//! A run writes one journal, but that file may have another place than before, and versions up to 0.1.4 had one file per
+//! worker. A partition never has batches in two journals, because recovery could not tell which batches are newer. So
+//! all other journals are made void before the new run writes its own.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use klamm_log::disk::remove_if_present;
@@ -25,72 +25,79 @@ pub enum LastStop {
     Unclean,
 }
 
-/// How the new run spreads partitions over journals.
-pub struct JournalLayout<'a> {
-    /// The number of journals; 0 if they are switched off.
-    pub count: usize,
-    /// The worker that owns a partition.
-    pub owner: &'a dyn Fn(TopicPartition) -> usize,
+/// Where the journals are.
+#[derive(Debug, Default)]
+pub struct JournalLayout {
+    /// The new run's journal; `None` if it is switched off.
+    pub path: Option<PathBuf>,
+    /// The journal that a crash has left outside the data directory.
+    pub external: Option<(PathBuf, JournalContent)>,
 }
 
 /// A journal that the new run may write.
 #[derive(Debug)]
 pub struct UsableJournal {
-    pub worker: usize,
     pub path: PathBuf,
     /// The content to resume. `None` if the file is missing or void.
     pub content: Option<JournalContent>,
 }
 
 impl UsableJournal {
-    /// A worker's journal whose content is no longer needed.
-    pub fn void(dir: &DataDir, worker: usize) -> UsableJournal {
-        UsableJournal {
-            worker,
-            path: path(dir, worker),
-            content: None,
-        }
+    /// A journal whose content is no longer needed.
+    pub fn void(path: PathBuf) -> UsableJournal {
+        UsableJournal { path, content: None }
     }
 }
 
 /// The journals that the last run has left.
 #[derive(Clone)]
 pub(crate) struct OldJournals {
-    /// The number of journals in the new run.
-    count: usize,
-    /// By worker. `None` for a void file.
-    files: BTreeMap<usize, Option<OldJournal>>,
+    /// The new run's journal.
+    path: Option<PathBuf>,
+    /// `None` for a void file.
+    files: BTreeMap<PathBuf, Option<OldJournal>>,
 }
 
 #[derive(Clone)]
 struct OldJournal {
     content: Arc<JournalContent>,
-    /// The journal has batches of partitions that another worker owns now.
-    has_moved_partitions: bool,
     can_resume: bool,
 }
 
 impl OldJournals {
     /// Lists the journals, and reads them unless the last run closed all logs.
-    pub fn find(dir: &DataDir, last_stop: LastStop, layout: &JournalLayout<'_>) -> Result<OldJournals, DiskError> {
-        let entries = dir.disk.list(&dir.path).map_err(|source| DiskError {
-            act: "listing",
-            path: dir.path.clone(),
-            source,
-        })?;
-        let mut files = BTreeMap::new();
-        for worker in entries
+    pub fn find(dir: &DataDir, last_stop: LastStop, layout: JournalLayout) -> Result<OldJournals, DiskError> {
+        let entries = dir.disk.list(&dir.path).map_err(DiskError::at("listing", &dir.path))?;
+        let mut old = OldJournals {
+            path: layout.path,
+            files: BTreeMap::new(),
+        };
+        for path in entries
             .iter()
-            .filter_map(|entry| entry.name.strip_prefix(FILE)?.parse().ok())
+            .map(|entry| dir.path.join(&entry.name))
+            .filter(|path| is_numbered(path))
         {
             let content = match last_stop {
                 LastStop::Clean => None,
-                LastStop::Unclean => JournalContent::read(dir.disk.as_ref(), &path(dir, worker))?,
+                LastStop::Unclean => JournalContent::read(dir.disk.as_ref(), &path)?,
             };
-            files.insert(worker, content.map(|content| OldJournal::new(content, worker, layout)));
+            old.add(path, content);
         }
-        let count = layout.count;
-        Ok(OldJournals { count, files })
+        if let Some((path, content)) = layout.external {
+            old.add(path, Some(content));
+        }
+        Ok(old)
+    }
+
+    fn add(&mut self, path: PathBuf, content: Option<JournalContent>) {
+        if content.as_ref().is_some_and(JournalContent::is_damaged) {
+            tracing::error!(path = %path.display(), "the journal is damaged: replicas here may lack acknowledged records");
+        }
+        let journal = content.map(|content| OldJournal {
+            can_resume: self.path.as_ref() == Some(&path) && !content.is_damaged(),
+            content: Arc::new(content),
+        });
+        self.files.insert(path, journal);
     }
 
     pub fn contents(&self) -> Vec<Arc<JournalContent>> {
@@ -112,73 +119,50 @@ impl OldJournals {
         self.is_damaged() || journals.any(|old| old.content.has(partition) && !old.can_resume)
     }
 
-    /// Voids the journals that are no longer needed, and returns those that may be written. Two kinds stay untouched:
+    /// Voids the journals that are no longer needed, and returns the one to write. Two kinds stay untouched:
     /// a journal with batches of an `unopened` log, because it may have their only copy, and a damaged journal, because
     /// the next run must find the damage if this run dies before reporting it.
-    pub fn into_usable(self, dir: &DataDir, unopened: &[TopicPartition]) -> Vec<UsableJournal> {
-        let mut usable: BTreeMap<usize, Option<JournalContent>> =
-            (0..self.count).map(|worker| (worker, None)).collect();
-        let mut may_write = true;
-        for (worker, old) in self.files {
+    pub fn into_usable(self, dir: &DataDir, unopened: &[TopicPartition]) -> Option<UsableJournal> {
+        let (mut content, mut may_write) = (None, true);
+        for (path, old) in self.files {
             match old {
                 Some(old) if old.content.is_damaged() || unopened.iter().any(|one| old.content.has(*one)) => {
-                    may_write &= !old.has_moved_partitions;
-                    usable.remove(&worker);
+                    may_write = false;
                 }
                 Some(old) if old.can_resume => {
-                    let content = Arc::into_inner(old.content).expect("recovery has ended");
-                    usable.insert(worker, Some(content));
+                    content = Some(Arc::into_inner(old.content).expect("recovery has ended"))
                 }
-                _ => may_write &= void(dir, worker, self.count),
+                _ => may_write &= void(dir, &path, self.path.as_deref()),
             }
         }
+        let path = self.path?;
         if !may_write {
             tracing::warn!(
                 "an old journal is still needed; syncing segments instead of a journal until the next restart"
             );
-            return Vec::new();
         }
-        let journal = |(worker, content)| UsableJournal {
-            worker,
-            path: path(dir, worker),
-            content,
-        };
-        usable.into_iter().map(journal).collect()
+        may_write.then_some(UsableJournal { path, content })
     }
 }
 
-impl OldJournal {
-    fn new(content: JournalContent, worker: usize, layout: &JournalLayout<'_>) -> OldJournal {
-        if content.is_damaged() {
-            tracing::error!(
-                worker,
-                "the journal is damaged: replicas here may lack acknowledged records"
-            );
-        }
-        let has_moved_partitions = content.partitions().any(|one| (layout.owner)(one) != worker);
-        OldJournal {
-            can_resume: worker < layout.count && !has_moved_partitions && !content.is_damaged(),
-            has_moved_partitions,
-            content: Arc::new(content),
-        }
-    }
+/// Whether the file is named like a journal inside a data directory.
+fn is_numbered(path: &Path) -> bool {
+    let number = path.file_name().and_then(|name| name.to_str()?.strip_prefix(FILE));
+    number.is_some_and(|number| number.parse::<usize>().is_ok())
 }
 
-fn path(dir: &DataDir, worker: usize) -> PathBuf {
-    dir.path.join(format!("{FILE}{worker}"))
-}
-
-/// Makes a journal void, and removes it if no worker has its number. Returns whether the journal is void.
-fn void(dir: &DataDir, worker: usize, count: usize) -> bool {
-    let (path, disk) = (path(dir, worker), dir.disk.as_ref());
-    if let Err(error) = Journal::void(disk, &path) {
-        tracing::warn!(worker, error = chain(&error), "emptying an old journal failed");
+/// Makes a journal void, and returns whether that succeeded. An unused file in the data directory is also removed.
+fn void(dir: &DataDir, path: &Path, used: Option<&Path>) -> bool {
+    let disk = dir.disk.as_ref();
+    if let Err(error) = Journal::void(disk, path) {
+        tracing::warn!(error = chain(&error), "emptying an old journal failed");
         return false;
     }
-    if worker >= count
-        && let Err(error) = remove_if_present(disk, &path)
+    if used != Some(path)
+        && is_numbered(path)
+        && let Err(error) = remove_if_present(disk, path)
     {
-        tracing::warn!(worker, %error, "removing an old journal failed");
+        tracing::warn!(path = %path.display(), %error, "removing an old journal failed");
     }
     true
 }

@@ -170,14 +170,11 @@ mod tests {
         let mut journal = Journal::create(&disk, Path::new("/journal.0"), (64 << 10, 5), &mut || ()).unwrap();
         let mut group_commit = GroupCommit::default();
         assert!(group_commit.add(renamed.id, &log).is_some());
-        journal.place(&mut group_commit).unwrap().run().unwrap();
+        journal.place(group_commit).unwrap().run().unwrap();
         disk.crash(&mut |_| 0);
 
-        let layout = JournalLayout {
-            count: 1,
-            owner: &|_| 0,
-        };
-        let recovery = Recovery::begin(data_dir(), LastStop::Unclean, &layout).unwrap();
+        let layout = JournalLayout::default();
+        let recovery = Recovery::begin(data_dir(), LastStop::Unclean, layout).unwrap();
         let found = recovery.scan().unwrap().partitions;
         assert_eq!(found, [renamed, successor]);
         let end = |partition| {

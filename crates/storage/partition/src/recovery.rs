@@ -54,7 +54,7 @@ pub struct Scan {
 #[derive(Debug)]
 pub struct Recovered {
     pub report: RecoveryReport,
-    pub journals: Vec<UsableJournal>,
+    pub journal: Option<UsableJournal>,
     /// False if a journal may have the only copy of some records, because a clean stop would make that journal void.
     pub may_stop_cleanly: bool,
 }
@@ -71,7 +71,7 @@ pub struct Recovery {
 
 impl Recovery {
     /// Reads the journals.
-    pub fn begin(dir: Arc<DataDir>, last_stop: LastStop, layout: &JournalLayout<'_>) -> Result<Recovery, DiskError> {
+    pub fn begin(dir: Arc<DataDir>, last_stop: LastStop, layout: JournalLayout) -> Result<Recovery, DiskError> {
         let journals = OldJournals::find(&dir, last_stop, layout)?;
         Ok(Recovery {
             high_watermarks: Arc::new(dir.checkpoints.high_watermarks()),
@@ -206,7 +206,7 @@ impl Recovery {
         Ok(Recovered {
             report,
             may_stop_cleanly: unopened.is_empty() || self.last_stop == LastStop::Clean,
-            journals: self.journals.into_usable(&self.dir, &unopened),
+            journal: self.journals.into_usable(&self.dir, &unopened),
         })
     }
 }

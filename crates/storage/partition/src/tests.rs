@@ -99,7 +99,7 @@ fn what_comes_back_from_a_journal_is_not_committed() {
     let mut journal = Journal::create(&disk, path, (64 << 10, 5), &mut || ()).unwrap();
     let mut group_commit = GroupCommit::default();
     assert!(group_commit.add(PARTITION, &log).is_some());
-    journal.place(&mut group_commit).unwrap().run().unwrap();
+    journal.place(group_commit).unwrap().run().unwrap();
     log.truncate_to(Offset(3)).unwrap();
     append_at(&mut log, 3..6);
     disk.crash(&mut |_| 0);

@@ -31,7 +31,8 @@ fn a_set_of_seeds_is_clean_and_stormy() {
     assert!(count(|it| it.released_replicas > 0) * 8 >= outcomes.len());
     assert!(count(|it| it.unopened_logs > 0) > 0);
     assert!(count(|it| it.lossy_crashes > 0) * 5 >= outcomes.len());
-    assert!(count(|it| it.journal_count_changes > 0) * 8 >= outcomes.len());
+    assert!(count(|it| it.journal_changes > 0) * 8 >= outcomes.len());
+    assert!(count(|it| it.shared_group_commits > 0) * 8 >= outcomes.len());
     assert!(count(|it| it.finished_moves > 0) * 5 >= outcomes.len());
     assert!(count(|it| it.cancelled_moves > 0 && it.retargeted_moves > 0) > 0);
     assert!(count(|it| it.finished_plans > 0 && it.factor_changes > 0) > 0);

@@ -23,6 +23,11 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 data {{- range untilStep 2 (.Values.storage.disks | default 1 | add1 | int) 1 }} data-{{ . }}{{ end }}
 {{- end }}
 
+{{/* The size of the journal's volume, or nothing. */}}
+{{- define "klamm.journalSize" -}}
+{{- dig "journal" "size" "" .Values.storage -}}
+{{- end }}
+
 {{/* A release that runs `latest` keeps that tag until image.tag is set: its registry may have no other. */}}
 {{- define "klamm.image" -}}
 {{- $tag := .Chart.AppVersion }}
@@ -56,6 +61,7 @@ data {{- range untilStep 2 (.Values.storage.disks | default 1 | add1 | int) 1 }}
   {{- end }}
 {{- end }}
 {{- $volumes := include "klamm.disks" . | splitList " " | concat (list "tls" "auth") }}
+{{- if include "klamm.journalSize" . }}{{ $volumes = append $volumes "journal" }}{{ end }}
 {{- range .Values.extraVolumes }}
   {{- if has .name $volumes }}{{ fail (printf "extraVolumes: the name %s is taken" .name) }}{{ end }}
   {{- $volumes = append $volumes .name }}
@@ -92,6 +98,9 @@ advertised_listeners: CLUSTER://$(POD_NAME).{{ $name }}-nodes.{{ .Release.Namesp
 http_names: {{ $name }},{{ $service }},{{ $service }}.svc,{{ $service }}.svc.{{ include "klamm.clusterDomain" . }}
 {{- with include "klamm.disks" . | replace "data" "/var/lib/klamm" | splitList " " | rest }}
 more_data_dirs: {{ join "," . }}
+{{- end }}
+{{- if include "klamm.journalSize" . }}
+journal_dir: /var/lib/klamm-journal
 {{- end }}
 {{- range $key, $value := omit (.Values.bucket | default dict) "secretName" }}
 {{- if $value }}

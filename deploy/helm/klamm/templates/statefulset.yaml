@@ -135,6 +135,9 @@ spec:
             {{- range include "klamm.disks" . | splitList " " }}
             - {name: {{ . }}, mountPath: {{ replace "data" "/var/lib/klamm" . }}}
             {{- end }}
+            {{- if include "klamm.journalSize" . }}
+            - {name: journal, mountPath: /var/lib/klamm-journal}
+            {{- end }}
             {{- if include "klamm.tls" . }}
             - {name: tls, mountPath: /etc/klamm/tls, readOnly: true}
             {{- end }}
@@ -188,4 +191,17 @@ spec:
         resources:
           requests:
             storage: {{ $.Values.storage.size | quote }}
+    {{- end }}
+    {{- with include "klamm.journalSize" . }}
+    - metadata:
+        name: journal
+        labels: {{- include "klamm.labels" $ | nindent 10 }}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with $.Values.storage.journal.className | default $.Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ quote . }}
     {{- end }}

@@ -61,6 +61,27 @@ pub fn write_durably(file: &File, bytes: &[u8], position: u64) -> io::Result<usi
     retry_on_intr(|| pwritev2(file, &[IoSlice::new(bytes)], position, ReadWriteFlags::DSYNC)).map_err(convert)
 }
 
+/// Writes the file's dirty pages and waits for them, without a commit of the file system. A later sync does not report
+/// the errors of this call again.
+pub fn write_back(file: &File) -> io::Result<()> {
+    // Only on local file systems is it certain that the errors below do not come from the writeback.
+    if !keeps_write_errors(file) {
+        return Ok(());
+    }
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    // SAFETY: the call takes no memory, and `file` keeps the descriptor open.
+    #[allow(unsafe_code, reason = "rustix has no `sync_file_range`")]
+    if unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) } == 0 {
+        return Ok(());
+    }
+    let error = io::Error::last_os_error();
+    match Errno::from_io_error(&error) {
+        // Some sandboxes lack or forbid the call. The sync then writes the pages.
+        Some(Errno::NOSYS | Errno::PERM | Errno::OPNOTSUPP) => Ok(()),
+        _ => Err(error),
+    }
+}
+
 /// Reads from the page cache. `None` if the read might have to wait for the disk.
 #[inline]
 pub fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>> {

@@ -54,6 +54,10 @@ pub fn read_cached_to_vec(_: &File, _: usize, _: u64) -> io::Result<Option<Vec<u
 
 pub fn drop_cached(_: &File, _: Range<u64>) {}
 
+pub fn write_back(_: &File) -> io::Result<()> {
+    Ok(())
+}
+
 pub fn reserve(_: &File, _: Range<u64>) -> io::Result<()> {
     Err(Unsupported.into())
 }

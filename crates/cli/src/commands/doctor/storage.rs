@@ -1,4 +1,4 @@
-//! Checks the free space of a broker's disks, and the broker's access to its bucket.
+//! Checks the free space and the load of a broker's disks, and the broker's access to its bucket.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +11,8 @@ use crate::units::{self, size};
 
 /// How many of the largest topics are listed when a disk is nearly full.
 const NAMED_MAX: usize = 5;
+/// A disk is saturated if writes queue for it during this share of the time.
+const SATURATED_PERCENT: u8 = 50;
 
 /// Free space below which a broker warns (`low`) or refuses producers (`full`): the broker's settings, or Klamm's
 /// defaults.
@@ -83,8 +85,21 @@ pub(super) async fn check_disks(admin: &Admin, broker: NodeId) -> Vec<Finding> {
                 Finding::wrong(level, &subject, text, advice)
             }
         });
+        findings.extend(saturation(&subject, directory));
     }
     findings
+}
+
+fn saturation(subject: &str, disk: &Disk) -> Option<Finding> {
+    let Disk {
+        path,
+        saturation_percent: percent,
+        ..
+    } = disk;
+    let text = format!("{path} is saturated: writes have queued for its disk during {percent} % of the last minute");
+    let advice = "give the disk more bandwidth and IOPS, put the journal on its own volume (journal_dir), raise the \
+                  producers' batch.size and linger.ms, or add brokers";
+    (*percent >= SATURATED_PERCENT).then(|| Finding::wrong(Level::Warning, subject, text, advice))
 }
 
 async fn thresholds(admin: &Admin, broker: NodeId) -> Thresholds {

@@ -2,7 +2,7 @@
 
 use klamm_types::{PartitionId, TopicId};
 
-use super::Effect::{CloseJournal, Complete, Flush, Forget, Sync, WriteGroupCommit};
+use super::Effect::{Complete, Flush, Forget, Sync, WriteGroupCommit};
 use super::*;
 
 const LIMITS: Limits = Limits {
@@ -10,30 +10,31 @@ const LIMITS: Limits = Limits {
     group_commit_bytes_max: 150,
     unsynced_bytes_max: 1000,
     sync_interval: Duration::from_millis(50),
+    retry_interval: Duration::ZERO,
+    stuck_after: Duration::ZERO,
 };
+const START: Event = Event::Start { has_journal: true };
+const WRITTEN: Event = Event::Settled(Outcome::Written { may_sync: false });
+const REFUSED: Event = Event::Settled(Outcome::Refused);
 
 struct Stage {
     scheduler: Scheduler,
     /// By partition number.
     logs: Vec<LogState>,
-    now: Moment,
 }
 
 impl Stage {
     fn with_journal(logs: &[LogState]) -> Stage {
-        let mut stage = Stage {
+        Stage {
             scheduler: Scheduler::new(LIMITS),
             logs: logs.to_vec(),
-            now: Moment(0),
-        };
-        assert_eq!(stage.step(Event::JournalOpened), []);
-        stage
+        }
     }
 
     fn step(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         let logs = |id: TopicPartition| self.logs[id.partition.0 as usize];
-        self.scheduler.step(self.now, event, &logs, &mut effects);
+        self.scheduler.step(event, &logs, &mut effects);
         effects
     }
 
@@ -41,7 +42,7 @@ impl Stage {
         for number in partitions {
             self.scheduler.request(order(number));
         }
-        self.step(Event::Start)
+        self.step(START)
     }
 }
 
@@ -93,7 +94,7 @@ fn only_small_flushes_of_in_sync_replicas_use_the_journal() {
     let lane = Lane::CatchUp;
     let catch_up = FlushOrder { lane, ..order(7) };
     stage.scheduler.request(catch_up);
-    assert_eq!(stage.step(Event::Start), [Flush(catch_up)]);
+    assert_eq!(stage.step(START), [Flush(catch_up)]);
 }
 
 #[test]
@@ -101,44 +102,52 @@ fn one_group_commit_of_limited_size_is_written_at_a_time() {
     let mut stage = Stage::with_journal(&[appended(80); 4]);
     assert_eq!(stage.flush(0..3), [WriteGroupCommit]);
     assert_eq!(stage.flush([3]), []);
-    assert_eq!(
-        stage.step(Event::GroupCommitWritten),
-        [Complete(order(0)), Complete(order(1))]
-    );
-    assert_eq!(stage.step(Event::Start), [WriteGroupCommit]);
+    assert_eq!(stage.step(WRITTEN), [Complete(order(0)), Complete(order(1))]);
+    assert_eq!(stage.step(START), [WriteGroupCommit]);
     stage.logs[2] = LogState::Busy;
-    assert_eq!(stage.step(Event::GroupCommitWritten), [Complete(order(3))]);
-    assert_eq!(stage.step(Event::Start), []);
+    assert_eq!(stage.step(WRITTEN), [Complete(order(3))]);
+    assert_eq!(stage.step(START), []);
 }
 
 #[test]
-fn segments_take_over_when_the_journal_is_full_or_fails() {
+fn segments_take_over_when_the_journal_is_stuck_or_fails() {
     let mut stage = Stage::with_journal(&[appended(10); 3]);
     assert_eq!(stage.flush([0]), [WriteGroupCommit]);
-    assert_eq!(stage.step(Event::GroupCommitRefused), [Flush(order(0))]);
+    assert_eq!(stage.step(REFUSED), [Flush(order(0))]);
     assert_eq!(stage.flush([1]), [WriteGroupCommit]);
     assert_eq!(stage.flush([2]), []);
-    assert_eq!(stage.step(Event::GroupCommitFailed), [CloseJournal, Flush(order(1))]);
-    assert_eq!(stage.flush([0]), [Flush(order(0)), Flush(order(2))]);
+    assert_eq!(stage.step(REFUSED), [Flush(order(1))]);
+    stage.scheduler.request(order(0));
+    assert_eq!(
+        stage.step(Event::Start { has_journal: false }),
+        [Flush(order(0)), Flush(order(2))]
+    );
 }
 
 #[test]
-fn background_syncs_follow_time_and_size() {
+fn background_syncs_follow_turns_and_size() {
     let mut stage = Stage::with_journal(&[appended(10), appended(20)]);
-    let syncs_after_group_commit = |stage: &mut Stage| {
+    let syncs_after_group_commit = |stage: &mut Stage, may_sync| {
         assert_eq!(stage.flush(0..2), [WriteGroupCommit]);
-        let mut effects = stage.step(Event::GroupCommitWritten);
+        let mut effects = stage.step(Event::Settled(Outcome::Written { may_sync }));
         effects.retain(|effect| !matches!(effect, Complete(_)));
         effects
     };
-    assert_eq!(syncs_after_group_commit(&mut stage), []);
-    stage.now = Moment(0) + LIMITS.sync_interval;
-    assert_eq!(syncs_after_group_commit(&mut stage), [Sync(id(1))], "the largest log");
+    assert_eq!(syncs_after_group_commit(&mut stage, false), []);
+    assert_eq!(
+        syncs_after_group_commit(&mut stage, true),
+        [Sync(id(1))],
+        "the largest log"
+    );
     stage.logs[0] = unsynced(1001, AtRisk::InMemory(10));
-    assert_eq!(syncs_after_group_commit(&mut stage), [Sync(id(0))]);
-    assert_eq!(syncs_after_group_commit(&mut stage), [], "one sync per log at a time");
+    assert_eq!(syncs_after_group_commit(&mut stage, false), [Sync(id(0))]);
+    assert_eq!(
+        syncs_after_group_commit(&mut stage, false),
+        [],
+        "one sync per log at a time"
+    );
     assert_eq!(stage.step(Event::SyncEnded(id(0))), []);
-    assert_eq!(syncs_after_group_commit(&mut stage), [Sync(id(0))]);
+    assert_eq!(syncs_after_group_commit(&mut stage, false), [Sync(id(0))]);
 }
 
 #[test]

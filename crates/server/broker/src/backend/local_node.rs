@@ -64,6 +64,7 @@ pub struct DataDirectory {
     pub usable_bytes: Option<u64>,
     /// Directories with the same number share their space.
     pub file_system: u64,
+    pub saturation_percent: u8,
     /// Ordered by topic id and partition.
     pub replicas: Vec<StoredReplica>,
 }

@@ -44,6 +44,8 @@ crate::metrics! {
     journal_rounds: Counter, "rounds";
     /// Partition flushes completed by a journal write.
     journal_flushes: Counter, "flushes";
+    /// Partition flushes that a failed, stuck or too small journal refused, and that synced their segments instead.
+    journal_fallbacks: Counter, "flushes";
     /// Bytes that leaders were allowed to send under the catch-up throttle.
     catch_up_bytes: Counter, "bytes";
     /// Pauses between the flushes of a replica that is catching up; they leave the disk free for other writes.

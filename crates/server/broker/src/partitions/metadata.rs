@@ -32,6 +32,7 @@ pub(crate) fn apply(shared: &Arc<Shared>, image: &Arc<Image>, source: ImageSourc
     shared.metrics.leaderships.add(changes.counts.leaderships);
     shared.metrics.isr_shrinks.add(changes.counts.isr_shrinks);
     shared.metrics.isr_expands.add(changes.counts.isr_expands);
+    shared.workers.table.assign(changes.orders.iter().map(Order::partition));
     for order in changes.orders {
         send(shared, assigned, order, Some(Arc::clone(applying)));
     }
@@ -52,6 +53,7 @@ pub(crate) fn name_freed(shared: &Shared, report: impl FnOnce(&mut Roster) -> Ve
 
 /// Sends orders that no new image has caused.
 pub(crate) fn send_all(shared: &Shared, assigned: &mut Assigned, orders: Vec<Order>) {
+    shared.workers.table.assign(orders.iter().map(Order::partition));
     for order in orders {
         let applying = assigned.deferred.remove(&order.partition());
         send(shared, assigned, order, applying);
@@ -121,15 +123,19 @@ fn send(shared: &Shared, assigned: &mut Assigned, order: Order, applying: Option
 }
 
 fn refresh_settings(shared: &Shared, image: &Image, changes: &Changes) {
-    let tail = shared.config.tail_bytes_max;
-    let topics = changes.configured.iter();
-    let fresh: Vec<_> = topics
-        .map(|topic| (topic.id, Arc::new(TopicSettings::of(image, &topic.name, tail))))
-        .collect();
-    let mut settings = shared.hosting.settings.write();
+    if changes.configured.is_empty() && changes.deleted.is_empty() {
+        return;
+    }
+    let mut settings = Arc::unwrap_or_clone(shared.hosting.settings.load_full());
     for topic in &changes.deleted {
         settings.remove(topic);
         shared.validation.violations.forget(*topic);
     }
-    settings.extend(fresh);
+    for topic in &changes.configured {
+        settings.insert(
+            topic.id,
+            Arc::new(TopicSettings::of(image, &topic.name, shared.config.tail_bytes_max)),
+        );
+    }
+    shared.hosting.settings.store(Arc::new(settings));
 }

@@ -265,7 +265,7 @@ impl Partitions {
     /// Waits until small batches are made durable by the journals.
     #[cfg(test)]
     pub(crate) async fn wait_for_journals(&self) {
-        while self.shared.metrics.journals.get() < self.shared.workers.inboxes().len() as u64 {
+        while self.shared.metrics.journals.get() < self.shared.directories.len() as u64 {
             tokio::task::yield_now().await;
         }
     }
@@ -281,8 +281,10 @@ impl Partitions {
     /// How long the oldest flush has been waiting or running. A stalled disk shows up here.
     pub fn oldest_flush(&self) -> Option<Duration> {
         let now = self.shared.clock.moment();
-        let workers = self.shared.working().flat_map(|directory| directory.workers.clone());
-        let writes = workers.filter_map(|worker| self.shared.workers.writes()[worker].busy_since());
+        let writes = self
+            .shared
+            .working()
+            .filter_map(|directory| directory.writes.journal_write.busy_since());
         let oldest_write = writes.map(|since| now.since(since)).max();
         let directories = self.shared.working();
         let oldest_flush = directories.filter_map(|directory| directory.threads.flushes.oldest());

@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt as _;
 use klamm_hosting::{NamedPartition, Roster};
 use klamm_log::{DiskError, LogConfig};
-use klamm_partition::{DataDir, DirectoryError, JournalLayout, LastStop, Opened, Recovery, RecoveryReport};
+use klamm_partition::{DataDir, DirectoryError, LastStop, Opened, Recovery, RecoveryReport};
 use klamm_types::{DirectoryId, chain};
 use parking_lot::{Mutex, RwLock};
 
 use super::state::command::{Command, HostedLog};
 use super::state::config::{DirectoryConfig, PartitionsConfig};
 use super::state::directory::{Directory, DirectoryStatus};
+use super::state::disk_writes::DiskWrites;
 use super::state::health::Health;
 use super::state::hosting::Hosting;
 use super::state::mailbox::Mailbox;
@@ -27,7 +28,7 @@ use super::to_controller::ToController;
 use super::upkeep::housekeeping::keep_house;
 use super::upkeep::{disk_health, isr_log, moves, stalls};
 use super::worker::Worker;
-use super::write::{journal_marks, journals};
+use super::write::journals;
 use super::{Partitions, recovery_progress};
 use crate::clock::Clock;
 use crate::metrics::Metrics;
@@ -53,6 +54,8 @@ pub enum StartError {
     Directory(#[from] DirectoryError),
     #[error("measuring the free space on the disk of the data directory")]
     Space(#[source] std::io::Error),
+    #[error("recovering the partitions")]
+    Journal(#[from] journals::JournalError),
     #[error("recovering the partitions: {reason}")]
     Failed { reason: String },
 }
@@ -171,7 +174,8 @@ fn open_directory(
         scrubbing: Scrubbing::new(klamm_partition::ScrubProgress::load(&data, clock.wall().time)),
         data,
         space: Space::open(Arc::clone(&given.disk), &given.path, config.space).map_err(StartError::Space)?,
-        threads: Threads::start(config, workers).map_err(StartError::Threads)?,
+        writes: DiskWrites::new(config.capacity.sync_threads),
+        threads: Threads::start(config).map_err(StartError::Threads)?,
         health: Arc::new(health),
         probe: Default::default(),
         log_starts: Default::default(),
@@ -220,39 +224,14 @@ fn check_working(directory: &Directory) -> Result<(), StartError> {
     failure.map_or(Ok(()), |reason| Err(StartError::Failed { reason }))
 }
 
-/// Recovery may remove journals, so their marks go first. The journals that it keeps get new marks.
-fn check_journals(directory: &Directory, last_stop: LastStop) -> Result<(), StartError> {
-    let disk = directory.data.disk.as_ref();
-    let marked = journal_marks::list(disk, &directory.data.path)?;
-    if let Some(lost) = marked
-        .iter()
-        .find(|one| one.is_missing && last_stop == LastStop::Unclean)
-    {
-        let reason = format!(
-            "{} is missing after a crash, and may have had the only local copy of acknowledged records. Put it back, or \
-             replace this disk if other brokers have all its partitions. To accept the loss instead, delete {}",
-            lost.journal.display(),
-            lost.mark.display()
-        );
-        return Err(StartError::Failed { reason });
-    }
-    Ok(marked
-        .iter()
-        .try_for_each(|one| journal_marks::clear(disk, &one.journal))?)
-}
-
 /// Opens the logs and journals of a directory. They wait in the workers' inboxes, or for the first image.
 fn recover(
     shared: &Arc<Shared>,
     directory: &Arc<Directory>,
     last_stop: LastStop,
 ) -> Result<RecoveryReport, StartError> {
-    let layout = JournalLayout {
-        count: journals::count(shared, directory),
-        owner: &|partition| shared.workers.owner_within_directory(partition),
-    };
-    check_journals(directory, last_stop)?;
-    let recovery = Recovery::begin(Arc::clone(&directory.data), last_stop, &layout)?;
+    let layout = journals::locate(shared, directory, last_stop)?;
+    let recovery = Recovery::begin(Arc::clone(&directory.data), last_stop, layout)?;
     let logs = open_logs(shared, directory, &recovery)?;
     // Before the lock, which the other directories need too.
     directory.data.checkpoints.write()?;
@@ -263,6 +242,10 @@ fn recover(
     } else {
         recovery.finish(&logs, &mut assigned.roster)?
     };
+    shared
+        .workers
+        .table
+        .assign(logs.iter().map(|(partition, _)| partition.id));
     for (partition, opened) in logs {
         let id = partition.id;
         if shared.has_several_directories() {
@@ -276,7 +259,7 @@ fn recover(
     if !recovered.may_stop_cleanly {
         directory.stopped_unclean();
     }
-    for journal in recovered.journals {
+    if let Some(journal) = recovered.journal {
         journals::prepare(shared, directory, journal);
     }
     Ok(recovered.report)

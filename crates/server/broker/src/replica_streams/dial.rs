@@ -70,6 +70,11 @@ impl LinkError {
         }
     }
 
+    /// Whether the leader is too old for parallel links.
+    pub fn is_unsupported(&self) -> bool {
+        matches!(self, LinkError::Open(status) if status.code() == Code::Unimplemented)
+    }
+
     /// Whether the leader, or the death of its process, ended an open stream. A failed connection attempt counts
     /// only if the link's other stream was open: a death ends both, and only the first error is seen. Silence on a
     /// stream is left to timeouts.
@@ -124,7 +129,7 @@ async fn carry(
         Some((message, link))
     });
     let opening = traffic
-        .unless_silent(SILENCE_MAX, follow(channel.clone(), sending))
+        .unless_silent(SILENCE_MAX, follow(channel.clone(), link.index, sending))
         .await;
     let response = opening.map_err(|_| LinkError::Silent)?;
     let response = response.map_err(|status| {
@@ -156,11 +161,17 @@ async fn carry(
 /// Calls `Replica.Follow`, and returns the response body.
 async fn follow(
     channel: Channel,
+    index: u32,
     messages: impl Stream<Item = FollowerMessage> + Send + 'static,
 ) -> Result<Body, Status> {
     let encoder = ProstEncoder::new(BufferSettings::default());
     let body = EncodeBody::new_client(encoder, messages.map(Ok), None, Some(MESSAGE_BYTES_MAX));
-    let request = http::Request::post(framing::PATH)
+    let path = if index == 0 {
+        framing::PATH
+    } else {
+        framing::PARALLEL_PATH
+    };
+    let request = http::Request::post(path)
         .version(http::Version::HTTP_2)
         .header(http::header::CONTENT_TYPE, GRPC_CONTENT_TYPE)
         .header(http::header::TE, "trailers")

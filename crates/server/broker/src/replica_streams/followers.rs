@@ -1,11 +1,11 @@
-//! The leader's side of replica streams: the followers, and the pair of streams of each.
+//! The leader's side of replica streams: the followers, and the pairs of streams of each.
 //!
 //! A pair lasts until either stream ends; then every subscription made over it ends. The replication core decides which
 //! subscriptions are valid, and what is pushed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use klamm_proto::replica::v1::Opened;
 use klamm_replication::{Lane, SubscriptionNumber};
@@ -15,12 +15,13 @@ use parking_lot::Mutex;
 use super::outbox::{Outbox, ToFollower};
 use super::queued::QueuedBytes;
 
-/// The two streams of one follower.
+/// Two streams of one follower, one for each lane.
 pub struct FollowerPair {
     pub follower: NodeId,
     /// As given when the streams were opened.
     pub broker_epoch: BrokerEpoch,
     number: u64,
+    index: u32,
     in_sync: Stream,
     catch_up: Stream,
     subscriptions: Mutex<HashMap<TopicPartition, SubscriptionNumber>>,
@@ -48,11 +49,18 @@ impl Stream {
 }
 
 impl FollowerPair {
-    fn new(leader: NodeId, follower: NodeId, broker_epoch: BrokerEpoch, number: u64) -> Self {
+    fn new(leader: NodeId, opening: Opening) -> Self {
+        let Opening {
+            follower,
+            broker_epoch,
+            number,
+            index,
+        } = opening;
         Self {
             follower,
             broker_epoch,
             number,
+            index,
             in_sync: Stream::new(leader),
             catch_up: Stream::new(leader),
             subscriptions: Mutex::default(),
@@ -106,15 +114,16 @@ pub struct EndedPair {
     pub subscriptions: HashMap<TopicPartition, SubscriptionNumber>,
 }
 
-/// The newest pair of each follower.
+/// The newest pair of each follower and index.
 #[derive(Default)]
 pub struct Followers {
     state: Mutex<State>,
+    count: AtomicUsize,
 }
 
 #[derive(Default)]
 struct State {
-    pairs: HashMap<NodeId, Arc<FollowerPair>>,
+    pairs: HashMap<(NodeId, u32), Arc<FollowerPair>>,
     /// Set when this broker stops: no more streams are accepted.
     closed: bool,
 }
@@ -125,9 +134,15 @@ pub struct Opening {
     pub follower: NodeId,
     pub broker_epoch: BrokerEpoch,
     pub number: u64,
+    pub index: u32,
 }
 
 impl Followers {
+    /// The number of pairs.
+    pub fn count(&self) -> usize {
+        self.count.load(Ordering::Relaxed)
+    }
+
     /// Returns the pair to which a new stream belongs, and the pair that it replaces, if any. Returns `None` if the
     /// stream's pair has ended, if the follower has streams from a newer registration, or if this broker is stopping.
     pub fn join(&self, leader: NodeId, opening: Opening) -> Option<(Arc<FollowerPair>, Option<EndedPair>)> {
@@ -135,7 +150,7 @@ impl Followers {
         if state.closed {
             return None;
         }
-        if let Some(current) = state.pairs.get(&opening.follower) {
+        if let Some(current) = state.pairs.get(&(opening.follower, opening.index)) {
             let same = current.number == opening.number && current.broker_epoch == opening.broker_epoch;
             if same && !current.has_ended() {
                 return Some((Arc::clone(current), None));
@@ -144,9 +159,10 @@ impl Followers {
                 return None;
             }
         }
-        let pair = FollowerPair::new(leader, opening.follower, opening.broker_epoch, opening.number);
+        let pair = FollowerPair::new(leader, opening);
         let pair = Arc::new(pair);
-        let replaced = state.pairs.insert(opening.follower, Arc::clone(&pair));
+        let replaced = state.pairs.insert((opening.follower, opening.index), Arc::clone(&pair));
+        self.count.store(state.pairs.len(), Ordering::Relaxed);
         drop(state);
         let replaced = replaced.map(|old| EndedPair {
             subscriptions: old.end(),
@@ -160,11 +176,12 @@ impl Followers {
         let mut state = self.state.lock();
         if state
             .pairs
-            .get(&pair.follower)
+            .get(&(pair.follower, pair.index))
             .is_some_and(|current| Arc::ptr_eq(current, pair))
         {
-            state.pairs.remove(&pair.follower);
+            state.pairs.remove(&(pair.follower, pair.index));
         }
+        self.count.store(state.pairs.len(), Ordering::Relaxed);
         drop(state);
         EndedPair {
             subscriptions: pair.end(),

@@ -15,6 +15,7 @@ use super::dial::MESSAGE_BYTES_MAX;
 use super::parts;
 
 pub(super) const PATH: &str = "/klamm.replica.v1.Replica/Follow";
+pub(super) const PARALLEL_PATH: &str = "/klamm.replica.v1.Replica/FollowInParallel";
 /// A compression flag and a length precede each message.
 const PREFIX_BYTES: usize = 5;
 /// Below this size, a copy is cheaper than the system call for another frame.

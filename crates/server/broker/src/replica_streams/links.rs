@@ -1,4 +1,5 @@
-//! The follower's side of replica streams: one link, which is a pair of streams, to each broker that it follows.
+//! The follower's side of replica streams: links, which are pairs of streams, to each broker that it follows. Several
+//! links to one leader let several threads receive. A subscription stays on the link on which it was made.
 //!
 //! When either stream ends, all subscriptions made over the link are lost, and the replication core is told. The core's
 //! next subscription makes a new link. After a failed connection, the next attempt waits, longer each time. A link keeps
@@ -42,7 +43,7 @@ pub struct Target {
 }
 
 impl Target {
-    fn open(&self, pair: u64) -> Open {
+    fn open(&self, index: u32, pair: u64) -> Open {
         Open {
             cluster_id: bytes::Bytes::copy_from_slice(self.cluster.as_bytes()),
             node_id: self.node.0,
@@ -51,8 +52,16 @@ impl Target {
             lane: 0,
             pair,
             takes_parts: true,
+            index,
         }
     }
+}
+
+/// One of the links to a leader, and the data thread for it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LinkPlace {
+    pub index: u32,
+    pub thread: usize,
 }
 
 #[derive(Default)]
@@ -66,18 +75,19 @@ struct LinkState {
 /// One pair of streams to one leader.
 pub struct LeaderLink {
     pub target: Target,
+    pub(super) index: u32,
     in_sync: Outbox<ToLeader>,
     catch_up: Outbox<ToLeader>,
     state: Mutex<LinkState>,
 }
 
 impl LeaderLink {
-    fn new(target: Target, pair: u64) -> Self {
+    fn new(target: Target, index: u32, pair: u64) -> Self {
         use klamm_proto::replica::v1::Lane as LaneMessage;
         let outbox = |lane: LaneMessage| {
             Outbox::new(ToLeader::new(Open {
                 lane: lane.into(),
-                ..target.open(pair)
+                ..target.open(index, pair)
             }))
         };
         Self {
@@ -85,6 +95,7 @@ impl LeaderLink {
             catch_up: outbox(LaneMessage::CatchUp),
             state: Mutex::default(),
             target,
+            index,
         }
     }
 
@@ -155,7 +166,10 @@ struct Slot {
 
 #[derive(Default)]
 struct Slots {
-    by_leader: HashMap<NodeId, Slot>,
+    /// With the link's index.
+    by_leader: HashMap<(NodeId, u32), Slot>,
+    /// The registrations of the leaders that take only one link.
+    old_leaders: HashMap<NodeId, BrokerEpoch>,
     /// Set when this broker stops: no more links are made.
     closed: bool,
 }
@@ -185,12 +199,14 @@ impl Links {
     }
 
     /// The link to `target`; a new one if there is none that fits. `None` if this broker is stopping.
-    pub fn link<H: StreamHost>(&self, target: &Target, host: &Arc<H>) -> Option<Arc<LeaderLink>> {
+    pub fn link<H: StreamHost>(&self, target: &Target, place: LinkPlace, host: &Arc<H>) -> Option<Arc<LeaderLink>> {
         let mut slots = self.slots.lock();
         if slots.closed {
             return None;
         }
-        let slot = slots.by_leader.entry(target.leader).or_default();
+        let is_old = slots.old_leaders.get(&target.leader) == Some(&target.leader_broker_epoch);
+        let index = if is_old { 0 } else { place.index };
+        let slot = slots.by_leader.entry((target.leader, index)).or_default();
         if let Some(link) = &slot.link
             && link.target == *target
             && !link.has_ended()
@@ -198,7 +214,7 @@ impl Links {
             return Some(Arc::clone(link));
         }
         let pair = self.next_pair.fetch_add(1, Ordering::Relaxed);
-        let link = Arc::new(LeaderLink::new(target.clone(), pair));
+        let link = Arc::new(LeaderLink::new(target.clone(), index, pair));
         let replaced = slot.link.replace(Arc::clone(&link));
         let pause = pause_after(slot.failures);
         drop(slots);
@@ -206,7 +222,7 @@ impl Links {
             lose(host.as_ref(), &replaced);
         }
         self.threads
-            .next()
+            .of_worker(place.thread)
             .spawn(run(Arc::clone(host), Arc::clone(&link), pause));
         Some(link)
     }
@@ -251,7 +267,13 @@ impl Links {
 
     /// The broker's metadata changed, so it may have restarted: the next connection is made without a pause.
     pub fn forget_failures(&self, leader: NodeId) {
-        if let Some(slot) = self.slots.lock().by_leader.get_mut(&leader) {
+        for (_, slot) in self
+            .slots
+            .lock()
+            .by_leader
+            .iter_mut()
+            .filter(|(key, _)| key.0 == leader)
+        {
             slot.failures = 0;
         }
     }
@@ -260,7 +282,7 @@ impl Links {
     /// more, or if the broker's metadata have changed since the link's last attempt.
     fn redial(&self, link: &LeaderLink, pause: Duration) -> Option<Duration> {
         let mut slots = self.slots.lock();
-        let slot = slots.by_leader.get_mut(&link.target.leader)?;
+        let slot = slots.by_leader.get_mut(&(link.target.leader, link.index))?;
         (pause_after(slot.failures) == pause && link.has_subscriptions()).then(|| {
             slot.failures = slot.failures.saturating_add(1);
             pause_after(slot.failures)
@@ -269,7 +291,12 @@ impl Links {
 
     fn dialled(&self, link: &Arc<LeaderLink>, outcome: &Result<(), LinkError>) {
         let mut slots = self.slots.lock();
-        let Some(slot) = slots.by_leader.get_mut(&link.target.leader) else {
+        if outcome.as_ref().is_err_and(LinkError::is_unsupported) {
+            slots
+                .old_leaders
+                .insert(link.target.leader, link.target.leader_broker_epoch);
+        }
+        let Some(slot) = slots.by_leader.get_mut(&(link.target.leader, link.index)) else {
             return;
         };
         slot.failures = match outcome {
@@ -319,6 +346,7 @@ async fn run<H: StreamHost>(host: Arc<H>, link: Arc<LeaderLink>, mut pause: Dura
 fn log(target: &Target, error: &LinkError, is_first: bool) {
     let (leader, cause) = (target.leader, error.in_plain_words());
     match error {
+        _ if error.is_unsupported() => tracing::debug!("node {leader} takes only one link"),
         LinkError::Connect { address, .. } if is_first => {
             tracing::info!("cannot connect to node {leader} at {address}: {cause}");
         }
@@ -398,10 +426,10 @@ mod tests {
         };
         let (sender, mut told) = mpsc::unbounded_channel();
         let host = Arc::new(Host(Links::new(DataThreads::current(), 0, Dialer::default()), sender));
-        let failures = || host.0.slots.lock().by_leader[&LEADER].failures;
+        let failures = || host.0.slots.lock().by_leader[&(LEADER, 0)].failures;
         let subscribe = || {
             let (topic, partition) = (TopicId::from_u128(1), PartitionId(0));
-            let link = host.0.link(&target, &host).unwrap();
+            let link = host.0.link(&target, LinkPlace::default(), &host).unwrap();
             assert!(link.subscribe(
                 TopicPartition { topic, partition },
                 SubscriptionNumber(7),
@@ -409,7 +437,7 @@ mod tests {
             ));
         };
 
-        host.0.link(&target, &host).unwrap();
+        host.0.link(&target, LinkPlace::default(), &host).unwrap();
         assert_eq!((told.recv().await.unwrap().len(), failures()), (0, 1));
 
         subscribe();

@@ -43,6 +43,9 @@ pub(crate) struct Streams {
     pub links: links::Links,
 }
 
+/// The most links between a follower and a leader.
+pub(crate) const LINKS_MAX: usize = 16;
+
 const CLOSED: &str = "it closed the connection";
 
 fn silent() -> String {

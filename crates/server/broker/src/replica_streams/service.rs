@@ -28,7 +28,7 @@ use super::convert::{self, MessageError};
 use super::dial::MESSAGE_BYTES_MAX;
 use super::followers::{EndedPair, FollowerPair, Opening};
 use super::outbox::{Outbox, SILENCE_MAX, ToFollower};
-use super::{CLOSED, StreamHost, framing, silent};
+use super::{CLOSED, LINKS_MAX, StreamHost, framing, silent};
 use crate::grpc::UNSENT_BYTES_MAX;
 
 /// The bytes that one small message counts in a worker's queue.
@@ -63,16 +63,22 @@ impl<H: StreamHost> ReplicaService<H> {
             LaneMessage::CatchUp => Lane::CatchUp,
             LaneMessage::Unspecified => return Err(Status::invalid_argument("the stream names no lane")),
         };
+        if open.index as usize >= LINKS_MAX {
+            return Err(Status::invalid_argument(format!(
+                "a follower may have at most {LINKS_MAX} pairs"
+            )));
+        }
         let opening = Opening {
             follower: NodeId(open.node_id),
             broker_epoch: BrokerEpoch(open.broker_epoch),
             number: open.pair,
+            index: open.index,
         };
         Ok((opening, lane))
     }
 
     async fn follow(self, request: Request<Body>) -> Result<Response<Body>, Status> {
-        if request.uri().path() != framing::PATH {
+        if ![framing::PATH, framing::PARALLEL_PATH].contains(&request.uri().path()) {
             return Err(Status::unimplemented("the replica service has no such method"));
         }
         let connection = request.extensions().get::<ConnectionInfo>().cloned();

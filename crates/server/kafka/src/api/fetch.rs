@@ -163,7 +163,7 @@ fn open(client: &Client, version: i16, fetch: &FetchRequest<'_>) -> Result<(Cont
     };
     client
         .shared
-        .with_fetch_sessions(|sessions, now| sessions.open(now, opening))
+        .with_fetch_sessions(fetch.session_id, |sessions, now| sessions.open(now, opening))
 }
 
 /// The partitions in the order of the request. If one is listed twice, its last entry counts.

@@ -11,7 +11,7 @@ use klamm_wire::fetch_response::{
 };
 
 use crate::context::Client;
-use crate::fetch_sessions::{Asked, Context, Found, Told, TopicRef};
+use crate::fetch_sessions::{Asked, Context, Found, Told, TopicRef, drawn_id};
 use crate::net::request::{Answer, Request};
 
 use super::brokers::Hints;
@@ -98,15 +98,16 @@ fn select(
     match context {
         Context::Sessionless => Ok((0, None)),
         Context::Full { by_id } => {
-            let id = client
-                .shared
-                .with_fetch_sessions(|sessions, now| sessions.create(now, rand::random(), by_id, asked, found));
+            let draw = rand::random();
+            let id = client.shared.with_fetch_sessions(drawn_id(draw), |sessions, now| {
+                sessions.create(now, draw, by_id, asked, found)
+            });
             Ok((id, None))
         }
         Context::Incremental { session_id, next_epoch } => {
             let told = client
                 .shared
-                .with_fetch_sessions(|sessions, _| sessions.select(session_id, next_epoch, found))?;
+                .with_fetch_sessions(session_id, |sessions, _| sessions.select(session_id, next_epoch, found))?;
             Ok((session_id, Some(told)))
         }
     }

@@ -56,6 +56,11 @@ pub(crate) async fn describe_directory(client: &Client, request: &Request) -> An
             usable_bytes: in_bytes(directory.usable_bytes),
             is_cordoned: directory.id.is_some_and(|id| image.is_directory_cordoned(node, id)),
             failure: directory.failure.as_deref(),
+            saturation_percent: if asked.wants_sharing {
+                directory.saturation_percent.into()
+            } else {
+                0
+            },
             shares_file_system: asked.wants_sharing && error.is_none() && !file_systems.insert(directory.file_system),
         }
     });

@@ -89,9 +89,9 @@ async fn perform_fetch(
             "A request that opens a share session cannot acknowledge records.",
         ));
     }
-    let admitted = client
-        .shared
-        .with_share_sessions(|sessions| sessions.fetch(&header.key, update).map(|()| sessions.size(&header.key)));
+    let admitted = client.shared.with_share_sessions(&header.key, |sessions| {
+        sessions.fetch(&header.key, update).map(|()| sessions.size(&header.key))
+    });
     if admitted.is_err_and(|error| error.code() == ErrorCode::ShareSessionLimitReached) {
         // Consumers retry without a backoff.
         tokio::time::sleep(limits.max_wait).await;
@@ -105,7 +105,7 @@ async fn perform_fetch(
         .map_err(|_| ErrorCode::ShareSessionNotFound)?;
     let wanted = client
         .shared
-        .with_share_sessions(|sessions| sessions.wanted(&header.key));
+        .with_share_sessions(&header.key, |sessions| sessions.wanted(&header.key));
     // A response omits the other partitions unless they have records or an error.
     let new = wanted
         .iter()
@@ -134,7 +134,7 @@ async fn perform_fetch(
         .collect();
     client
         .shared
-        .with_share_sessions(|sessions| sessions.fetched(&header.key, &outcomes))?;
+        .with_share_sessions(&header.key, |sessions| sessions.fetched(&header.key, &outcomes))?;
     if let Some(result) = results.iter_mut().find(|result| Some(result.partition) == prompted) {
         result.fetched = Err(ErrorCode::NotLeaderOrFollower.into());
     }
@@ -159,7 +159,7 @@ async fn perform_acknowledge(client: &Client, asked: ShareAcknowledgeRequest<'_>
     };
     client
         .shared
-        .with_share_sessions(|sessions| sessions.acknowledge(&header.key, header.epoch))?;
+        .with_share_sessions(&header.key, |sessions| sessions.acknowledge(&header.key, header.epoch))?;
     let mut listed = Listed::new();
     for topic in asked.topics {
         for entry in topic.partitions {
@@ -257,7 +257,7 @@ async fn perform(
         // The acknowledgements are already queued, so they apply before the locks are released.
         client
             .shared
-            .with_share_sessions(|sessions| sessions.close(&header.key));
+            .with_share_sessions(&header.key, |sessions| sessions.close(&header.key));
     }
     let mut results = pending.await;
     for index in bad_renewals {

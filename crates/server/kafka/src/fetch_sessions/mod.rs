@@ -22,6 +22,8 @@ pub(crate) use partitions::{Asked, Found, Told, TopicRef};
 
 use partitions::Partitions;
 
+use crate::shards::{Shard, Usage};
+
 /// The epoch of a request that begins a session.
 const FIRST_EPOCH: i32 = 0;
 /// The epoch of a request without a session, or that ends one.
@@ -60,14 +62,6 @@ pub(crate) enum Context {
     Incremental { session_id: i32, next_epoch: i32 },
 }
 
-/// Figures for the metrics.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
-    pub sessions: usize,
-    pub partitions: usize,
-    pub evicted: u64,
-}
-
 #[derive(Debug)]
 struct Session {
     by_id: bool,
@@ -80,7 +74,7 @@ struct Session {
     evictable_as: Option<usize>,
 }
 
-/// All sessions of this broker.
+/// One shard of this broker's sessions. A session evicts only others of its shard.
 #[derive(Debug)]
 pub(crate) struct Sessions {
     limits: Limits,
@@ -90,7 +84,23 @@ pub(crate) struct Sessions {
     by_size: BTreeSet<(usize, i32)>,
     partitions: usize,
     memory_bytes: usize,
-    evicted: u64,
+    evicted: usize,
+    elsewhere: Usage,
+}
+
+impl Shard for Sessions {
+    fn usage(&self) -> Usage {
+        Usage {
+            entries: self.sessions.len(),
+            partitions: self.partitions,
+            bytes: self.memory_bytes,
+            evicted: self.evicted,
+        }
+    }
+
+    fn set_elsewhere(&mut self, usage: Usage) {
+        self.elsewhere = usage;
+    }
 }
 
 impl Sessions {
@@ -103,14 +113,7 @@ impl Sessions {
             partitions: 0,
             memory_bytes: 0,
             evicted: 0,
-        }
-    }
-
-    pub fn counts(&self) -> Counts {
-        Counts {
-            sessions: self.sessions.len(),
-            partitions: self.partitions,
-            evicted: self.evicted,
+            elsewhere: Usage::default(),
         }
     }
 
@@ -143,7 +146,7 @@ impl Sessions {
         if session.partitions.is_empty() {
             return Ok((Context::Sessionless, request.listed));
         }
-        if self.memory_bytes + session.partitions.memory_bytes() > self.limits.memory_bytes_max {
+        if self.elsewhere.bytes + self.memory_bytes + session.partitions.memory_bytes() > self.limits.memory_bytes_max {
             // The client begins anew with a full request, and gets no session if there is no room for it.
             self.evicted += 1;
             return Err(ErrorCode::FetchSessionIdNotFound);
@@ -164,8 +167,8 @@ impl Sessions {
         if self.limits.sessions_max == 0 || memory_bytes > self.limits.memory_bytes_max {
             return 0;
         }
-        while self.sessions.len() >= self.limits.sessions_max
-            || self.memory_bytes + memory_bytes > self.limits.memory_bytes_max
+        while self.elsewhere.entries + self.sessions.len() >= self.limits.sessions_max
+            || self.elsewhere.bytes + self.memory_bytes + memory_bytes > self.limits.memory_bytes_max
         {
             if !self.evict(now, partitions.len()) {
                 return 0;
@@ -227,12 +230,22 @@ impl Sessions {
     }
 
     fn free_id(&self, draw: u32) -> i32 {
-        let mut id = i32::try_from(draw >> 1).unwrap_or(0);
+        let mut id = drawn_id(draw);
         while id == 0 || self.sessions.contains_key(&id) {
             id = following(id);
         }
         id
     }
+}
+
+/// The id that a new session gets, unless that id is taken.
+pub(crate) fn drawn_id(draw: u32) -> i32 {
+    (draw >> 1).cast_signed()
+}
+
+/// Neighbouring ids share a shard, because a session whose drawn id is taken gets a following one.
+pub(crate) fn shard_key(id: i32) -> i32 {
+    id >> 16
 }
 
 /// The number after this one; 1 after the largest.

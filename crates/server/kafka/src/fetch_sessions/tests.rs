@@ -114,12 +114,13 @@ fn a_request_lists_changes_and_a_response_news() {
     let found = [quiet(6), quiet(7), quiet(0)];
     assert_eq!(sessions.select(id, 3, &found), Ok(vec![false, false, true]));
     check(&sessions);
-    let expected = Counts {
-        sessions: 1,
+    let expected = Usage {
+        entries: 1,
+        bytes: sessions.memory_bytes,
         partitions: 3,
         evicted: 0,
     };
-    assert_eq!(sessions.counts(), expected);
+    assert_eq!(sessions.usage(), expected);
 }
 
 #[test]
@@ -201,7 +202,7 @@ fn a_session_ends_with_its_last_partition_or_on_request() {
             Context::Sessionless
         };
         assert_eq!((context, read.len()), (expected, 0));
-        assert_eq!(sessions.counts(), Counts::default());
+        assert_eq!(sessions.usage(), Usage::default());
         check(&sessions);
     }
 }
@@ -234,7 +235,7 @@ fn a_full_cache_gives_way_to_the_unused_and_to_the_larger() {
     sessions.open(at(200), opening(11, 2, Vec::new())).unwrap();
     sessions.open(at(200), opening(10, 1, Vec::new())).unwrap();
     assert_eq!(begin(&mut sessions, at(242), 1), 12, "unused for more than two minutes");
-    assert_eq!(sessions.counts().evicted, 2);
+    assert_eq!(sessions.usage().evicted, 2);
     check(&sessions);
 }
 
@@ -254,12 +255,13 @@ fn memory_is_bounded_whatever_clients_ask_for() {
     check(&sessions);
     let grown = sessions.open(at(0), opening(id, 1, all(7)));
     assert_eq!(grown, Err(ErrorCode::FetchSessionIdNotFound));
-    let expected = Counts {
-        sessions: 1,
+    let expected = Usage {
+        entries: 1,
+        bytes: sessions.memory_bytes,
         partitions: 4,
         evicted: 1,
     };
-    assert_eq!(sessions.counts(), expected);
+    assert_eq!(sessions.usage(), expected);
 
     let mut long = asked(0, 0);
     long.topic = TopicRef::Name(Arc::from("n".repeat(10 * one)));

@@ -177,7 +177,7 @@ impl Account {
         {
             let delay = self
                 .buckets
-                .with_limiter(|limiter, now| limiter.throttle_time(now, limit));
+                .with_limiter(limit, |limiter, now| limiter.throttle_time(now, limit));
             self.pause(state, kind, delay.min(INHERITED_PAUSE_MAX));
         }
     }
@@ -204,7 +204,7 @@ impl Account {
     fn debit(&self, state: &State, kind: Kind, amount: f64) -> Duration {
         state.limits.get(&kind).map_or(Duration::ZERO, |&limit| {
             self.buckets
-                .with_limiter(|limiter, now| limiter.charge(now, limit, amount))
+                .with_limiter(limit, |limiter, now| limiter.charge(now, limit, amount))
         })
     }
 

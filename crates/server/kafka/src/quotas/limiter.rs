@@ -8,6 +8,8 @@ use std::time::Duration;
 use klamm_metadata::quota::Kind;
 use klamm_types::{Moment, TokenBucket};
 
+use crate::shards::{Shard, Usage};
+
 /// Clients choose their own ids, so a default quota could otherwise create any number of buckets.
 const BUCKETS_MAX: usize = 50_000;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,6 +29,7 @@ pub(super) struct Limiter {
     /// A missing bucket is full.
     buckets: BTreeMap<Key, TokenBucket>,
     swept: Moment,
+    elsewhere: Usage,
 }
 
 /// The rate is part of the key, so a changed quota starts with a full bucket.
@@ -62,6 +65,19 @@ impl Limit {
     }
 }
 
+impl Shard for Limiter {
+    fn usage(&self) -> Usage {
+        Usage {
+            entries: self.buckets.len(),
+            ..Usage::default()
+        }
+    }
+
+    fn set_elsewhere(&mut self, usage: Usage) {
+        self.elsewhere = usage;
+    }
+}
+
 impl Limiter {
     /// Takes `amount` from the bucket, and returns the throttle time.
     pub fn charge(&mut self, now: Moment, limit: Limit, amount: f64) -> Duration {
@@ -86,23 +102,19 @@ impl Limiter {
         self.bucket(limit).balance(now)
     }
 
-    pub fn buckets(&self) -> usize {
-        self.buckets.len()
-    }
-
     fn bucket(&self, limit: Limit) -> TokenBucket {
         let known = self.buckets.get(&self.key(limit)).copied();
         known.unwrap_or(TokenBucket::full(limit.rate, limit.burst_time()))
     }
 
-    /// While the table is full, new clients share an overflow bucket. Evicting a bucket would forgive its debt.
+    /// While the table is full, new clients share their shard's overflow bucket. Evicting a bucket would forgive its debt.
     fn key(&self, limit: Limit) -> Key {
         let own = Key {
             owner: Some(limit.owner),
             kind: limit.kind,
             rate_bits: limit.rate.to_bits(),
         };
-        if self.buckets.len() < BUCKETS_MAX || self.buckets.contains_key(&own) {
+        if self.elsewhere.entries + self.buckets.len() < BUCKETS_MAX || self.buckets.contains_key(&own) {
             own
         } else {
             Key { owner: None, ..own }
@@ -158,7 +170,7 @@ mod tests {
         for owner in 0..BUCKETS_MAX as u64 + 3 {
             limiter.charge(START, Limit { owner, ..LIMIT }, 2000.0);
         }
-        assert_eq!(limiter.buckets(), BUCKETS_MAX + 1);
+        assert_eq!(limiter.buckets.len(), BUCKETS_MAX + 1);
         assert_eq!(limiter.throttle_time(START, LIMIT), SECOND);
         assert_eq!(
             limiter.throttle_time(
@@ -171,6 +183,6 @@ mod tests {
             5 * SECOND
         );
         limiter.charge(START + 10 * SECOND, LIMIT, 1.0);
-        assert_eq!(limiter.buckets(), 1);
+        assert_eq!(limiter.buckets.len(), 1);
     }
 }

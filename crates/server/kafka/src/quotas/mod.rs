@@ -18,17 +18,16 @@ mod mutations;
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use klamm_metadata::quota::{Applied, Kind, Quotas};
 use klamm_types::Moment;
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::LogLimit;
 use crate::metrics::Metrics;
 use crate::net::Listener;
+use crate::shards::Shards;
 
 pub(crate) use account::{Account, timed};
 use limiter::{Limit, Limiter};
@@ -39,7 +38,7 @@ const CONNECTION_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The buckets that all connections of this broker share.
 pub(crate) struct Buckets {
-    limiter: Mutex<Limiter>,
+    limiter: Shards<Limiter>,
     /// The key is random, so a client cannot choose a name that maps to another client's bucket.
     hasher: RandomState,
     started: Instant,
@@ -50,7 +49,7 @@ pub(crate) struct Buckets {
 impl Buckets {
     pub fn new(metrics: Arc<Metrics>) -> Buckets {
         Buckets {
-            limiter: Mutex::default(),
+            limiter: Shards::new(&metrics.quota_buckets, Limiter::default),
             hasher: RandomState::new(),
             started: Instant::now(),
             metrics,
@@ -65,7 +64,7 @@ impl Buckets {
         };
         let limit = self.limit(Kind::ConnectionCreationRate, &applied);
         // Refused connections are not charged, or a client that keeps retrying would never get in.
-        let admitted = self.with_limiter(|limiter, now| {
+        let admitted = self.with_limiter(limit, |limiter, now| {
             let available = limiter.balance(now, limit) + limit.rate * CONNECTION_DELAY_MAX.as_secs_f64();
             (available >= 1.0).then(|| limiter.charge(now, limit, 1.0))
         });
@@ -88,7 +87,7 @@ impl Buckets {
                 rate: f64::from(rate?.max(1)),
                 owner: self.hasher.hash_one(("listener", owner)),
             };
-            Some(self.with_limiter(|limiter, now| limiter.charge(now, limit, 1.0)))
+            Some(self.with_limiter(limit, |limiter, now| limiter.charge(now, limit, 1.0)))
         });
         let delay = delays.max().unwrap_or_default();
         self.delay_connection(address, delay).await;
@@ -118,10 +117,9 @@ impl Buckets {
         }
     }
 
-    fn with_limiter<T>(&self, decide: impl FnOnce(&mut Limiter, Moment) -> T) -> T {
-        let mut limiter = self.limiter.lock();
-        let decided = decide(&mut limiter, Moment::default() + self.started.elapsed());
-        self.metrics.quota_buckets.store(limiter.buckets(), Ordering::Relaxed);
-        decided
+    fn with_limiter<T>(&self, limit: Limit, decide: impl FnOnce(&mut Limiter, Moment) -> T) -> T {
+        self.limiter.with(limit.owner, |limiter| {
+            decide(limiter, Moment::default() + self.started.elapsed())
+        })
     }
 }

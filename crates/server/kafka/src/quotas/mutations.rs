@@ -37,8 +37,11 @@ impl<'a> Mutations<'a> {
             _ => 3,
         };
         let quota = quota(client);
-        let balance =
-            quota.map(|(account, limit)| account.buckets.with_limiter(|limiter, now| limiter.balance(now, limit)));
+        let balance = quota.map(|(account, limit)| {
+            account
+                .buckets
+                .with_limiter(limit, |limiter, now| limiter.balance(now, limit))
+        });
         Mutations {
             quota,
             is_strict: request.version >= strict_from,
@@ -54,7 +57,7 @@ impl<'a> Mutations<'a> {
             return true;
         };
         let partitions = f64::from(client.image().cluster_config().num_partitions);
-        account.buckets.with_limiter(|limiter, now| {
+        account.buckets.with_limiter(limit, |limiter, now| {
             let is_admitted = limiter.balance(now, limit) >= 0.0;
             if is_admitted {
                 limiter.charge(now, limit, partitions);
@@ -90,7 +93,7 @@ impl<'a> Mutations<'a> {
             .sum();
         let delay = account
             .buckets
-            .with_limiter(|limiter, now| limiter.charge(now, limit, partitions));
+            .with_limiter(limit, |limiter, now| limiter.charge(now, limit, partitions));
         if self.has_refused || !self.is_strict {
             account.throttle(limit.kind, delay);
         }
@@ -107,7 +110,9 @@ impl DeferredCharge {
         let Some((account, limit)) = quota(client) else {
             return Some(DeferredCharge(None));
         };
-        let balance = account.buckets.with_limiter(|limiter, now| limiter.balance(now, limit));
+        let balance = account
+            .buckets
+            .with_limiter(limit, |limiter, now| limiter.balance(now, limit));
         let account = client.account.get().map(|account| (Arc::clone(account), limit));
         (balance >= 0.0).then_some(DeferredCharge(account))
     }
@@ -119,7 +124,7 @@ impl DeferredCharge {
         let partitions = changed.map(|(partitions, _)| f64::from(partitions)).sum();
         account
             .buckets
-            .with_limiter(|limiter, now| limiter.charge(now, limit, partitions));
+            .with_limiter(limit, |limiter, now| limiter.charge(now, limit, partitions));
     }
 }
 

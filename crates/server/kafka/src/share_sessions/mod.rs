@@ -12,6 +12,8 @@ use std::sync::Arc;
 
 use klamm_types::{ErrorCode, TopicPartition};
 
+use crate::shards::{Shard, Usage};
+
 pub(crate) const OPENING_EPOCH: i32 = 0;
 pub(crate) const CLOSING_EPOCH: i32 = -1;
 /// The partitions of all sessions together.
@@ -19,7 +21,7 @@ pub(crate) const PARTITIONS_MAX: usize = 1_000_000;
 /// How many forgotten partitions a session remembers. The locks in further ones last until they expire.
 const FORGOTTEN_MAX: usize = 256;
 
-/// All share sessions of a broker.
+/// One shard of a broker's share sessions.
 #[derive(Debug)]
 pub(crate) struct Sessions {
     limits: Counts,
@@ -27,6 +29,7 @@ pub(crate) struct Sessions {
     by_connection: BTreeMap<ConnectionId, BTreeSet<Key>>,
     partitions: usize,
     ended: Vec<Ended>,
+    elsewhere: Usage,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,7 +39,7 @@ pub(crate) struct Counts {
 }
 
 /// A member has at most one session on a broker.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Key {
     pub group: Arc<str>,
     pub member: Arc<str>,
@@ -119,6 +122,20 @@ impl Error {
     }
 }
 
+impl Shard for Sessions {
+    fn usage(&self) -> Usage {
+        Usage {
+            entries: self.sessions.len(),
+            partitions: self.partitions,
+            ..Usage::default()
+        }
+    }
+
+    fn set_elsewhere(&mut self, usage: Usage) {
+        self.elsewhere = usage;
+    }
+}
+
 impl Sessions {
     pub fn new(limits: Counts) -> Sessions {
         Sessions {
@@ -127,6 +144,7 @@ impl Sessions {
             by_connection: BTreeMap::new(),
             partitions: 0,
             ended: Vec::new(),
+            elsewhere: Usage::default(),
         }
     }
 
@@ -227,19 +245,12 @@ impl Sessions {
         std::mem::take(&mut self.ended)
     }
 
-    pub fn counts(&self) -> Counts {
-        Counts {
-            sessions: self.sessions.len(),
-            partitions: self.partitions,
-        }
-    }
-
     fn open(&mut self, key: &Key, update: Update) -> Result<(), Error> {
         let previous = self.sessions.get(key).map(|session| session.connection);
-        if previous.is_none() && self.sessions.len() >= self.limits.sessions {
+        if previous.is_none() && self.elsewhere.entries + self.sessions.len() >= self.limits.sessions {
             return Err(Error::TooManySessions(self.limits.sessions));
         }
-        if self.partitions - self.size(key) + update.listed.len() > self.limits.partitions {
+        if self.elsewhere.partitions + self.partitions - self.size(key) + update.listed.len() > self.limits.partitions {
             return Err(Error::TooManyPartitions(self.limits.partitions));
         }
         // A member that reconnects has abandoned its old connection, even if this broker has not noticed that yet.
@@ -273,7 +284,7 @@ impl Sessions {
             .retain(|partition| !is_present(partition) && !update.forgotten.contains(partition));
         update.forgotten.retain(is_present);
         let partitions = self.partitions + update.listed.len() - update.forgotten.len();
-        if partitions > self.limits.partitions {
+        if partitions > self.partitions && self.elsewhere.partitions + partitions > self.limits.partitions {
             return Err(Error::TooManyPartitions(self.limits.partitions));
         }
         self.partitions = partitions;

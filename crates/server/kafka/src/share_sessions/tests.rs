@@ -76,7 +76,7 @@ fn a_disconnect_ends_all_sessions_of_the_connection_with_their_forgotten_partiti
     assert_eq!(sessions.take_ended(), []);
     sessions.disconnect(FIRST);
     assert_eq!(sessions.take_ended(), [ended("a", &[0, 2, 1]), ended("b", &[0])]);
-    assert_eq!(sessions.counts(), Counts::default());
+    assert_eq!(sessions.usage(), Usage::default());
     assert!(sessions.by_connection.is_empty());
 
     assert_eq!(
@@ -130,5 +130,5 @@ fn limits_refuse_growth_but_not_replacement() {
     }
     assert_eq!(sessions.sessions[&a].forgotten.len(), FORGOTTEN_MAX);
     assert_eq!(sessions.fetch(&a, update(FIRST, 0, &[0, 1, 2], &[])), Ok(()));
-    assert_eq!(sessions.counts(), sessions.limits);
+    assert_eq!((sessions.usage().entries, sessions.usage().partitions), (2, 4));
 }

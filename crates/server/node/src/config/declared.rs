@@ -278,8 +278,11 @@ settings! {
     partition_threads: usize = 0, "threads", "0 to 64", |&count| count <= 64;
     /// Threads that flush logs to disk. 0 means one per data thread, and at least four.
     flush_threads: usize = 0, "threads", "0 to 64", |&count| count <= 64;
-    /// The size of each data thread's journal, which makes small batches durable. Capped at 1/64 of the disk, and at
-    /// 1/16 for all journals together. With 0, each partition's file is synced instead.
+    /// An existing directory on another volume for the journal, which otherwise shares each data directory's disk.
+    journal_dir: Option<PathBuf> = None, "", "an absolute path",
+        |path| path.as_ref().is_none_or(|path| path.is_absolute());
+    /// The journal, which makes small batches durable, has this size for each of up to four data threads. Capped at 1/64
+    /// of the disk, or at half of journal_dir's volume in total. With 0, each partition's file is synced instead.
     journal_bytes: u64 = 128 << 20, "bytes", "0, or 1048576 or more", |&bytes| bytes == 0 || bytes >= 1 << 20;
     /// The maximum total rate at which this node's replicas catch up after downtime. 0 means no limit. A replica is not
     /// throttled if that would make it fall further behind.

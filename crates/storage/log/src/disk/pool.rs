@@ -407,6 +407,10 @@ impl DiskFile for PooledFile {
         self.modify(|real| real.allocate(size))
     }
 
+    fn write_back(&self) -> io::Result<()> {
+        self.get()?.write_back()
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         let real = self.get()?;
         self.is_dirty.store(false, Ordering::SeqCst);

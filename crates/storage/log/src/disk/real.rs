@@ -315,6 +315,10 @@ impl DiskFile for RealFile {
         }
     }
 
+    fn write_back(&self) -> io::Result<()> {
+        os::write_back(&self.file)
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()
     }

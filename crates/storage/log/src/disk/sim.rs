@@ -272,6 +272,22 @@ fn index(position: u64) -> io::Result<usize> {
 }
 
 impl SimFile {
+    /// A writeback suffers the faults of a sync.
+    fn send_writes(&self, is_sync: bool) -> io::Result<()> {
+        let id = self.alive()?;
+        let mut state = self.disk.state.lock();
+        match state.begin(Operation::SyncData, &self.path)? {
+            Verdict::Go if is_sync => state.file_mut(id).map(|file| file.sync()),
+            Verdict::Go => Ok(()),
+            // The power failed: the crash decides which of the writes are kept.
+            Verdict::FailAfter { error, .. } if state.powered_off => Err(error),
+            Verdict::Fail(error) | Verdict::FailAfter { error, .. } => {
+                state.file_mut(id)?.forget_writes();
+                Err(error)
+            }
+        }
+    }
+
     /// Returns the file's id if the machine has not restarted since the file was opened.
     fn alive(&self) -> io::Result<NodeId> {
         if self.disk.state.lock().boot == self.boot {
@@ -419,23 +435,11 @@ impl DiskFile for SimFile {
         self.write_at(&[IoSlice::new(&zeros)], start)
     }
 
+    fn write_back(&self) -> io::Result<()> {
+        self.send_writes(false)
+    }
+
     fn sync_data(&self) -> io::Result<()> {
-        let id = self.alive()?;
-        let mut state = self.disk.state.lock();
-        let verdict = state.begin(Operation::SyncData, &self.path)?;
-        let cut = state.powered_off;
-        let file = state.file_mut(id)?;
-        match verdict {
-            Verdict::Go => {
-                file.sync();
-                Ok(())
-            }
-            // The power failed: the crash decides which of the writes are kept.
-            Verdict::FailAfter { error, .. } if cut => Err(error),
-            Verdict::Fail(error) | Verdict::FailAfter { error, .. } => {
-                file.forget_writes();
-                Err(error)
-            }
-        }
+        self.send_writes(true)
     }
 }

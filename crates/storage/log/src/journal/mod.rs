@@ -1,7 +1,7 @@
 //! The journal: makes small batches of many partitions durable with one write.
 //!
-//! Syncing a segment costs the device the same for a kilobyte as for a megabyte. So a worker collects what its
-//! partitions have written to their segments and not flushed, and writes it once more, as one *group commit*, to a file
+//! Syncing a segment costs the device the same for a kilobyte as for a megabyte. So a disk's workers collect what their
+//! partitions have written to their segments and not flushed, and write it once more, as one *group commit*, to a file
 //! whose space and place on the disk never change. What is in the journal counts as flushed. The segments are synced
 //! later, before the journal needs the space again.
 //!
@@ -93,18 +93,28 @@ impl GroupCommit {
         Some(done)
     }
 
-    fn encoded_size(&self) -> usize {
+    pub fn encoded_size(&self) -> usize {
         GROUP_COMMIT_HEADER + self.parts.len() * PART_HEADER + self.bytes
     }
 
-    fn clear(&mut self) {
-        self.parts.clear();
-        self.chunks.clear();
-        self.bytes = 0;
+    /// Adds another worker's batches.
+    pub fn append(&mut self, other: GroupCommit) {
+        self.parts.extend(other.parts);
+        self.chunks.extend(other.chunks);
+        self.bytes += other.bytes;
     }
 }
 
-/// One worker's journal.
+/// Tells a journal from other journals, and from its own older copies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JournalStamp {
+    /// Drawn anew whenever the journal is created.
+    pub salt: u32,
+    /// Rises with each start and each durable group commit.
+    pub number: u64,
+}
+
+/// The journal of a data directory.
 #[derive(Debug)]
 pub struct Journal {
     file: Arc<dyn DiskFile>,
@@ -116,8 +126,6 @@ pub struct Journal {
     salt: u32,
     /// By half: the partitions in it, and up to where their segments must be synced before it is overwritten.
     held: [HashMap<TopicPartition, Offset>; 2],
-    /// `take_awaiting_sync` has returned what the other half holds.
-    has_requested_syncs: bool,
     spare: Buffer,
     /// The number of the group commit from which a large buffer is no longer kept.
     large_buffer_until: u64,
@@ -187,59 +195,72 @@ impl Journal {
             number: first_of(header.life),
             salt: header.salt,
             held: Default::default(),
-            has_requested_syncs: false,
             spare: Buffer::default(),
             large_buffer_until: 0,
         }
     }
 
-    /// Gives the group commit a place, and takes its content. `None` if there is no room, because segments are still to
-    /// be synced; the group commit stays as it is. The write before MUST have succeeded, and its buffer be back.
-    pub fn place(&mut self, group_commit: &mut GroupCommit) -> Option<JournalWrite> {
-        let size = group_commit.encoded_size();
-        let padded = size.next_multiple_of(BLOCK);
-        if self.position + padded as u64 > self.half_bytes {
-            let other = 1 - self.half;
-            let is_free = self.held[other].is_empty() || is_planted(Bug::OverwriteJournal);
-            if !is_free || padded as u64 > self.half_bytes {
-                return None;
-            }
-            self.held[other].clear();
-            (self.half, self.position) = (other, 0);
-            self.has_requested_syncs = false;
+    pub fn stamp(&self) -> JournalStamp {
+        JournalStamp {
+            salt: self.salt,
+            number: self.number,
+        }
+    }
+
+    /// The free bytes of the half that is being written.
+    pub fn room_in_half(&self) -> u64 {
+        self.half_bytes - self.position
+    }
+
+    /// The encoded size of the largest group commit that has room now.
+    pub fn write_bytes_max(&self) -> usize {
+        let is_other_free = self.held[1 - self.half].is_empty() || is_planted(Bug::OverwriteJournal);
+        (if is_other_free {
+            self.half_bytes
+        } else {
+            self.room_in_half()
+        }) as usize
+    }
+
+    /// Gives the group commit a place; `None` if it has no room. [`Journal::written`] MUST have ended the write before.
+    pub fn place(&mut self, group_commit: GroupCommit) -> Option<JournalWrite> {
+        let padded = group_commit.encoded_size().next_multiple_of(BLOCK);
+        if padded > self.write_bytes_max() {
+            return None;
+        }
+        if padded as u64 > self.room_in_half() {
+            (self.half, self.position) = (1 - self.half, 0);
+            self.held[self.half].clear();
         }
         if padded > buffer::SMALL_BYTES_MAX {
             self.large_buffer_until = self.number + LARGE_BUFFER_GROUP_COMMITS;
         }
-        let mut buffer = std::mem::take(&mut self.spare);
-        let bytes = buffer.take(padded);
-        encode(group_commit, (self.number, self.salt), &mut bytes[..size]);
         for part in &group_commit.parts {
             let held = self.held[self.half].entry(part.partition).or_insert(part.next);
             *held = part.next.max(*held);
         }
         let write = JournalWrite {
             file: Arc::clone(&self.file),
-            buffer,
+            buffer: std::mem::take(&mut self.spare),
+            content: Some(Box::new((group_commit, self.stamp()))),
             size: padded,
             begins_half: self.position == 0,
             position: BLOCK as u64 + self.half as u64 * self.half_bytes + self.position,
         };
-        group_commit.clear();
         self.position += padded as u64;
-        self.number += 1;
         Some(write)
     }
 
-    /// Takes back what a finished write has left.
+    /// Ends a successful write, and takes back its buffer.
     pub fn written(&mut self, left: Spare) {
+        self.number += 1;
         if left.0.is_small() || self.number < self.large_buffer_until {
             self.spare = left.0;
         }
     }
 
     /// The partitions whose segments must be synced before the half that is not written to can be used again.
-    pub fn awaiting_sync(&self) -> impl Iterator<Item = TopicPartition> {
+    pub fn awaiting_sync(&self) -> impl ExactSizeIterator<Item = TopicPartition> {
         self.held[1 - self.half].keys().copied()
     }
 
@@ -248,13 +269,9 @@ impl Journal {
         self.held.iter().flat_map(HashMap::keys).copied()
     }
 
-    /// Like [`Journal::awaiting_sync`], but only once for each half.
-    pub fn take_awaiting_sync(&mut self) -> Vec<TopicPartition> {
-        if std::mem::replace(&mut self.has_requested_syncs, true) {
-            Vec::new()
-        } else {
-            self.awaiting_sync().collect()
-        }
+    /// Whether [`Journal::awaiting_sync`] lists this partition.
+    pub fn awaits(&self, partition: TopicPartition) -> bool {
+        self.held[1 - self.half].contains_key(&partition)
     }
 
     /// Some or all segments of a partition have been synced.
@@ -300,6 +317,8 @@ fn encode(group_commit: &GroupCommit, stamp: (u64, u32), bytes: &mut [u8]) {
 pub struct JournalWrite {
     file: Arc<dyn DiskFile>,
     buffer: Buffer,
+    /// Moves into the buffer when the write starts, so that the copy needs no lock on the journal.
+    content: Option<Box<(GroupCommit, JournalStamp)>>,
     size: usize,
     begins_half: bool,
     position: u64,
@@ -323,7 +342,8 @@ impl JournalWrite {
     /// # Errors
     /// Nothing of the group commit counts, and the journal takes no further one: after an incomplete group commit,
     /// recovery would not find those behind it.
-    pub fn run(self) -> std::io::Result<Spare> {
+    pub fn run(mut self) -> std::io::Result<Spare> {
+        self.fill_buffer();
         let bytes = self.bytes();
         if self.begins_half {
             // The first write changes only one sector, so it cannot tear. If the power fails during the second write,
@@ -336,6 +356,13 @@ impl JournalWrite {
         }
         self.file.write_durably(bytes, self.position)?;
         Ok(Spare(self.buffer))
+    }
+
+    fn fill_buffer(&mut self) {
+        if let Some((group_commit, stamp)) = self.content.take().as_deref() {
+            let bytes = &mut self.buffer.take(self.size)[..group_commit.encoded_size()];
+            encode(group_commit, (stamp.number, stamp.salt), bytes);
+        }
     }
 
     fn bytes(&self) -> &[u8] {

@@ -10,7 +10,7 @@ use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 
 use super::format::{BLOCK, FileHeader, GROUP_COMMIT_HEADER, GroupCommitHeader, PartAt, first_of, parts};
-use super::{GROUP_COMMIT_BYTES_MAX, Journal};
+use super::{GROUP_COMMIT_BYTES_MAX, Journal, JournalStamp};
 use crate::disk::{Disk, DiskFile, OpenMode, is_shortage};
 use crate::error::{AppendError, DiskError, FlushError};
 use crate::log::Log;
@@ -88,6 +88,14 @@ impl JournalContent {
     /// An acknowledged group commit is unreadable: any partition may have lost records.
     pub fn is_damaged(&self) -> bool {
         self.is_damaged
+    }
+
+    /// `None` if the header is damaged.
+    pub fn stamp(&self) -> Option<JournalStamp> {
+        (self.header != FileHeader::UNREADABLE).then(|| JournalStamp {
+            salt: self.header.salt,
+            number: first_of(self.header.life).max(self.last.map_or(0, |last| last.number + 1)),
+        })
     }
 
     pub fn has(&self, partition: TopicPartition) -> bool {

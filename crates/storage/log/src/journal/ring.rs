@@ -42,8 +42,9 @@ impl JournalRing {
     /// Starts a write, or gives it back if a thread must do it.
     ///
     /// # Errors
-    /// The write, untouched.
-    pub fn start(&mut self, write: JournalWrite) -> Result<(), JournalWrite> {
+    /// The write, which has not begun.
+    pub fn start(&mut self, mut write: JournalWrite) -> Result<(), JournalWrite> {
+        write.fill_buffer();
         let Some(file) = write.file.direct() else {
             return Err(write);
         };
@@ -125,6 +126,7 @@ mod tests {
         JournalWrite {
             file,
             buffer,
+            content: None,
             size: BLOCK,
             begins_half: false,
             position,

@@ -62,7 +62,7 @@ fn journal_all(journal: &mut Journal, logs: &mut [Log]) -> bool {
             }
         }
     }
-    let Some(write) = journal.place(&mut group_commit) else {
+    let Some(write) = journal.place(group_commit) else {
         return false;
     };
     match write.run() {

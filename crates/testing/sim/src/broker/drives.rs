@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use klamm_log::{DiskError, SimDisk};
-use klamm_partition::{DataDir, Flusher};
+use klamm_partition::{DataDir, Flusher, SharedJournal};
 use klamm_replication::effect::UnsubscribeFrom;
 use klamm_types::{BrokerEpoch, DirectoryId};
 
@@ -35,6 +35,7 @@ pub struct VolumeSnapshot {
 #[derive(Debug)]
 pub struct Directory {
     pub data: Arc<DataDir>,
+    pub journal: Arc<SharedJournal>,
     /// By data thread.
     pub flushers: Vec<Flusher>,
 }
@@ -50,9 +51,13 @@ impl Drive {
     }
 
     pub fn open(&self, threads: usize) -> Result<Directory, DiskError> {
+        let journal = Arc::new(SharedJournal::new(flushes::LIMITS));
         Ok(Directory {
             data: Arc::new(DataDir::open(Arc::new(self.disk.clone()), Path::new("/"))?),
-            flushers: (0..threads).map(|_| Flusher::new(flushes::LIMITS)).collect(),
+            flushers: (0..threads)
+                .map(|thread| Flusher::new(Arc::clone(&journal), thread))
+                .collect(),
+            journal,
         })
     }
 }

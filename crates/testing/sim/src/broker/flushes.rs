@@ -1,12 +1,14 @@
-//! Runs the jobs of the broker's own flushers, each after a random delay. Every data thread has a flusher on each disk.
+//! Runs the jobs of the broker's own flushers, each after a random delay. Every data thread has a flusher on each disk,
+//! and the flushers of a disk share its journal.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use klamm_hosting::syncs::{FlushOrder, Limits};
-use klamm_log::{Journal, Log};
+use klamm_hosting::syncs::{FlushOrder, Limits, Outcome};
+use klamm_log::{FlushJob, Journal, JournalWrite, Log};
 use klamm_partition::worker::Waiting;
-use klamm_partition::{DiskJob, FlushTask, Flusher, Logs, UsableJournal};
+use klamm_partition::{DiskJob, DiskResult, FlushTask, Flusher, JournalTask, Logs, UsableJournal};
 use klamm_replication::{FlushId, Lane};
 use klamm_types::TopicPartition;
 
@@ -22,19 +24,27 @@ pub const LIMITS: Limits = Limits {
     group_commit_bytes_max: 1_000,
     unsynced_bytes_max: 4_000,
     sync_interval: Duration::from_millis(200),
+    retry_interval: Duration::from_millis(10),
+    stuck_after: Duration::from_millis(20),
 };
 /// Four group commits fit into each half, so the journal is often full.
 const JOURNAL_BYTES: u64 = 32 << 10;
 const SALT: u32 = 1;
 
-/// The data threads of one run of a process, and their journals on each disk.
+/// The data threads of one run of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Threads {
     pub count: usize,
-    pub journals: usize,
+    pub has_journal: bool,
 }
 
 impl Threads {
+    /// The name changes with the threads, so that starts meet journals that they cannot resume, as after an upgrade or
+    /// a move to another volume.
+    pub fn journal(self) -> Option<PathBuf> {
+        self.has_journal.then(|| format!("/journal.{}", self.count / 2).into())
+    }
+
     pub fn owner(self, id: TopicPartition) -> usize {
         let topic: usize = id.topic.0.0.iter().map(|&byte| usize::from(byte)).sum();
         (topic + id.partition.0 as usize) % self.count
@@ -48,9 +58,43 @@ pub struct WorkerId {
     thread: usize,
 }
 
+/// The next step of a disk's journal.
+#[derive(Debug)]
+pub enum JournalStep {
+    Start,
+    Tick,
+    Write(Box<JournalWrite>),
+    /// These two are messages to a data thread.
+    Settle(usize, Outcome),
+    Sync(Vec<TopicPartition>),
+}
+
 impl Host {
+    /// Gives a directory its journal, unless the disk fails.
+    pub(super) fn open_journal(&self, drive: usize, journal: UsableJournal) {
+        let Some(directory) = self.directories.get(&drive) else {
+            return;
+        };
+        let disk = directory.data.disk.as_ref();
+        let opened = match journal.content {
+            Some(content) => content.resume(disk, &journal.path),
+            None => Journal::create(disk, &journal.path, (JOURNAL_BYTES, SALT), &mut || ()),
+        };
+        if let Ok(journal) = opened {
+            directory.journal.open(journal);
+        }
+    }
+
+    /// Frees the journal space of a replica that leaves this disk.
+    pub(super) fn forget_batches(&mut self, now: u64, drive: usize, id: TopicPartition) {
+        let now = self.moment(now);
+        if let Some(flusher) = self.flusher_of(drive, id) {
+            flusher.forget(now, id);
+        }
+    }
+
     /// The flusher of a partition on this disk; `None` if the directory is offline.
-    pub(super) fn flusher_of(&mut self, drive: usize, id: TopicPartition) -> Option<&mut Flusher> {
+    fn flusher_of(&mut self, drive: usize, id: TopicPartition) -> Option<&mut Flusher> {
         Some(&mut self.directories.get_mut(&drive)?.flushers[self.threads.owner(id)])
     }
 }
@@ -115,24 +159,9 @@ impl World {
         let mut rng = Rng::new(self.plan.seed ^ ((broker as u64 + 1) << 56) ^ (u64::from(life) << 40));
         let count = rng.between(1, setup.threads_max as u64) as usize;
         let is_switched_off = setup.threads_max > 1 && rng.per_mille(100);
-        let journals = if setup.journal && !is_switched_off { count } else { 0 };
-        Threads { count, journals }
-    }
-
-    /// Gives a worker its journal, unless the disk fails.
-    pub(super) fn open_journal(&self, process: &mut Process, drive: usize, journal: UsableJournal) {
-        let Some(data) = process.host.data(drive) else { return };
-        let (disk, now) = (data.disk.as_ref(), process.host.moment(self.now));
-        let worker = WorkerId {
-            drive,
-            thread: journal.worker,
-        };
-        let opened = match journal.content {
-            Some(content) => content.resume(disk, &journal.path),
-            None => Journal::create(disk, &journal.path, (JOURNAL_BYTES, SALT), &mut || ()),
-        };
-        if let (Ok(journal), Some((flusher, logs))) = (opened, process.flusher(worker)) {
-            flusher.use_journal(now, journal, &logs);
+        Threads {
+            count,
+            has_journal: setup.journal && !is_switched_off,
         }
     }
 
@@ -155,28 +184,101 @@ impl World {
         self.run_flush_tasks(broker, worker, process);
     }
 
-    pub(super) fn sync_overdue(&mut self, broker: usize, process: &mut Process) {
-        let now = process.host.moment(self.now);
-        let threads = process.host.threads.count;
-        let workers_of = |drive| (0..threads).map(move |thread| WorkerId { drive, thread });
-        for worker in (0..self.plan.setup.disks).flat_map(workers_of) {
-            if let Some((flusher, logs)) = process.flusher(worker) {
-                flusher.sync_overdue(now, &logs);
-                if flusher.release_failed_journal()
-                    && let Some(data) = process.host.data(worker.drive)
-                {
-                    self.open_journal(process, worker.drive, UsableJournal::void(&data, worker.thread));
-                }
+    pub(super) fn sync_overdue(&mut self, broker: usize, process: &Process) {
+        for drive in 0..self.plan.setup.disks {
+            let Some(directory) = process.host.directories.get(&drive) else {
+                continue;
+            };
+            if directory.journal.release_if_failed()
+                && let Some(path) = process.host.threads.journal()
+            {
+                process.host.open_journal(drive, UsableJournal::void(path));
             }
-            self.run_flush_tasks(broker, worker, process);
+            let task = JournalTask::Sync(directory.journal.overdue());
+            self.run_journal_task((broker, drive), task);
         }
+    }
+
+    pub(super) fn step_journal(&mut self, (broker, drive): (usize, usize), process: &mut Process, step: JournalStep) {
+        let Some(directory) = process.host.directories.get(&drive) else {
+            return;
+        };
+        let (journal, now) = (&directory.journal, process.host.moment(self.now));
+        let starts_again = matches!(step, JournalStep::Tick | JournalStep::Write(_));
+        let tasks = match step {
+            JournalStep::Start => journal.start(now),
+            JournalStep::Tick => vec![JournalTask::Sync(journal.tick(now))],
+            JournalStep::Write(write) => {
+                let outcomes = journal.written(now, write.run()).into_iter();
+                self.counts.shared_group_commits += u64::from(outcomes.len() > 1);
+                outcomes
+                    .map(|(thread, outcome)| JournalTask::Settle(thread, outcome))
+                    .collect()
+            }
+            JournalStep::Settle(thread, outcome) => {
+                let worker = WorkerId { drive, thread };
+                if let Some((flusher, mut logs)) = process.flusher(worker) {
+                    flusher.settle(now, outcome, &mut logs);
+                }
+                return self.after_result(broker, worker, process);
+            }
+            JournalStep::Sync(partitions) => {
+                for id in partitions {
+                    let worker = WorkerId {
+                        drive,
+                        thread: process.host.threads.owner(id),
+                    };
+                    if let Some((flusher, logs)) = process.flusher(worker) {
+                        flusher.sync(now, id, &logs);
+                    }
+                    self.run_flush_tasks(broker, worker, process);
+                }
+                return;
+            }
+        };
+        for task in tasks {
+            self.run_journal_task((broker, drive), task);
+        }
+        if starts_again {
+            self.delay_step((broker, drive), JournalStep::Start);
+        }
+    }
+
+    fn run_journal_task(&mut self, (broker, drive): (usize, usize), task: JournalTask) {
+        let (delay, step) = match task {
+            JournalTask::Write(write) => (
+                self.disk_delay(broker, 900, 30 * MS),
+                JournalStep::Write(Box::new(write)),
+            ),
+            JournalTask::Tick(delay) => (delay.as_micros() as u64, JournalStep::Tick),
+            JournalTask::Settle(thread, outcome) => {
+                return self.delay_step((broker, drive), JournalStep::Settle(thread, outcome));
+            }
+            JournalTask::Sync(partitions) if partitions.is_empty() => return,
+            JournalTask::Sync(partitions) => return self.delay_step((broker, drive), JournalStep::Sync(partitions)),
+        };
+        self.tell_process(broker, self.now + delay, AtProcess::Journal(drive, step));
+    }
+
+    /// A step on another thread takes a moment, in which anything may happen to the logs.
+    fn delay_step(&mut self, (broker, drive): (usize, usize), step: JournalStep) {
+        let at = self.now + self.rng.below(200);
+        self.tell_process(broker, at, AtProcess::Journal(drive, step));
     }
 
     pub(super) fn run_disk_job(&mut self, broker: usize, worker: WorkerId, process: &mut Process, job: DiskJob) {
         let now = process.host.moment(self.now);
         if let Some((flusher, mut logs)) = process.flusher(worker) {
-            flusher.finished(now, job.run(), &mut logs);
+            let result = match job {
+                DiskJob::Sync(id, job) => DiskResult::Sync(id, job.write_back().and_then(FlushJob::run)),
+                DiskJob::Flush(..) => job.run(),
+            };
+            flusher.finished(now, result, &mut logs);
         }
+        self.after_result(broker, worker, process);
+    }
+
+    fn after_result(&mut self, broker: usize, worker: WorkerId, process: &mut Process) {
         for (&partition, own) in &process.hosted {
             let files = self.files(ReplicaId { broker, partition });
             files.flushed = files.flushed.max(own.log.durable_offset());
@@ -194,11 +296,14 @@ impl World {
                         self.feed(&mut here, event);
                     }
                 }
+                FlushTask::Submitted | FlushTask::Drained => {
+                    self.delay_step((broker, worker.drive), JournalStep::Start)
+                }
                 FlushTask::Run(job) => {
                     let delay = match job {
                         // Slow background syncs let the journal fill up.
                         DiskJob::Sync(..) => self.disk_delay(broker, 100 * MS, 400 * MS),
-                        DiskJob::Flush(..) | DiskJob::GroupCommit(_) => self.disk_delay(broker, 900, 30 * MS),
+                        DiskJob::Flush(..) => self.disk_delay(broker, 900, 30 * MS),
                     };
                     self.tell_process(broker, self.now + delay, AtProcess::DiskJob(worker, Box::new(job)));
                 }

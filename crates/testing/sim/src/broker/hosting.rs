@@ -103,12 +103,11 @@ impl World {
         if self.plan.setup.cold_reads {
             self.brokers[broker].drives[drive].disk.set_page_cache(PageCache::Cold);
         }
-        let threads = process.host.threads;
         let layout = JournalLayout {
-            count: threads.journals,
-            owner: &|id| threads.owner(id),
+            path: process.host.threads.journal(),
+            external: None,
         };
-        let recovery = Recovery::begin(Arc::clone(&data), last_stop, &layout)?;
+        let recovery = Recovery::begin(Arc::clone(&data), last_stop, layout)?;
         let scan = recovery.scan()?;
         for path in scan.leftovers {
             self.remove_folder((broker, drive), &process.host, path);
@@ -150,8 +149,8 @@ impl World {
                 self.begin_replica((broker, drive), process, named, opened);
             }
         }
-        for journal in recovered.journals {
-            self.open_journal(process, drive, journal);
+        if let Some(journal) = recovered.journal {
+            process.host.open_journal(drive, journal);
         }
         Ok(())
     }
@@ -330,9 +329,7 @@ impl World {
             here.host.fetches.wake_all(&mut here.own.replica);
             here.host.waiting.remove(&partition);
         }
-        if let Some(flusher) = process.host.flusher_of(drive, named.id) {
-            flusher.forget(named.id);
-        }
+        process.host.forget_batches(self.now, drive, named.id);
         process.host.throttles.forget(named.id);
         process.host.unopened.remove(&partition);
         // A replica that was removed and added again in one image may belong on another disk.

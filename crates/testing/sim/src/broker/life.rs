@@ -77,7 +77,7 @@ impl World {
         let threads = self.threads_of(index, broker.life);
         if last_stop == LastStop::Unclean && broker.life > 1 {
             let before = self.threads_of(index, broker.life - 1);
-            self.counts.journal_count_changes += u64::from(before.journals != threads.journals);
+            self.counts.journal_changes += u64::from(before.journal() != threads.journal());
         }
         let mut directories = BTreeMap::new();
         for (number, drive) in broker.drives.iter().enumerate().filter(|(_, drive)| !drive.has_failed) {

@@ -37,7 +37,7 @@ use klamm_types::{BrokerEpoch, Incarnation, NodeId, Offset, Timestamp};
 pub use disks::{ReadProblem, read_batches};
 pub use drives::{Drive, VolumeSnapshot};
 pub use fetching::{Fetch, RunningFetch};
-pub use flushes::WorkerId;
+pub use flushes::{JournalStep, WorkerId};
 pub use hosted::{Asked, Here, Host, Hosted, Process, ReplicaId};
 pub use hosting::Retiring;
 pub use life::End;

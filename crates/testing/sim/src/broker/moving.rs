@@ -287,9 +287,7 @@ impl World {
         self.counts.directory_moves += 1;
         self.files(here.replica_id()).flushed = copy.log_end_offset();
         let own = &mut *here.own;
-        if let Some(flusher) = here.host.flusher_of(own.drive, own.named.id) {
-            flusher.forget(own.named.id);
-        }
+        here.host.forget_batches(self.now, own.drive, own.named.id);
         here.host.routes.insert(here.partition, target);
         (own.named, own.data) = (future.partition().clone(), data);
         Ok((

@@ -46,6 +46,7 @@ impl World {
             AtProcess::RemoveSegments(job) => drop(job.run(&mut || ())),
             AtProcess::Grant => self.update_throttles(index, &mut process.host, |_, _| {}),
             AtProcess::StartFlushes(worker) => self.start_flushes(index, worker, &mut process),
+            AtProcess::Journal(drive, step) => self.step_journal((index, drive), &mut process, step),
             AtProcess::DiskJob(worker, job) => self.run_disk_job(index, worker, &mut process, *job),
             AtProcess::DriveFailed(drive) => self.take_offline(index, &mut process, drive),
             AtProcess::Move(partition, number, job) => self.finish_move_job(of(partition), &mut process, number, *job),

@@ -14,7 +14,7 @@ use klamm_tiering::read::Download;
 use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, LogStartOffset, Moment, Offset};
 
 use super::network::{ConnectionId, Message, Side};
-use crate::broker::{Fetch, MoveJob, ReplicaId, Retiring, RunningFetch, WorkerId};
+use crate::broker::{Fetch, JournalStep, MoveJob, ReplicaId, Retiring, RunningFetch, WorkerId};
 use crate::faults::{Ambush, MoveStep};
 use crate::metadata::{AtController, Registration, Sent};
 use crate::mirror::{AtCopier, MirrorRequest};
@@ -189,7 +189,9 @@ pub enum AtProcess {
     Grant,
     /// The worker has handled a group of commands.
     StartFlushes(WorkerId),
-    /// The disk completes a sync, or a group commit.
+    /// The journal of this disk takes a step.
+    Journal(usize, JournalStep),
+    /// The disk completes a sync.
     DiskJob(WorkerId, Box<DiskJob>),
     /// The process notices that this disk has failed.
     DriveFailed(usize),
@@ -233,6 +235,9 @@ pub enum Whose {
 impl AtProcess {
     /// Whether this event counts towards the length of a run. Frequent, cheap events would leave less time for faults.
     pub fn is_step(&self) -> bool {
+        if let AtProcess::Journal(_, step) = self {
+            return matches!(step, JournalStep::Write(_));
+        }
         !matches!(
             self,
             AtProcess::Look
@@ -280,6 +285,7 @@ impl AtProcess {
             | AtProcess::Grant
             | AtProcess::SessionRefused
             | AtProcess::StartFlushes(_)
+            | AtProcess::Journal(..)
             | AtProcess::DiskJob(..)
             | AtProcess::DriveFailed(_)
             | AtProcess::Move(..)

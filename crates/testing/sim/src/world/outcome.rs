@@ -32,8 +32,10 @@ counts! {
     recopies
     crashes
     lossy_crashes
-    /// Starts after a crash with another number of journals.
-    journal_count_changes
+    /// Starts after a crash with another journal.
+    journal_changes
+    /// Journal writes with the batches of several data threads.
+    shared_group_commits
     /// Planned power cuts, and those of them that only killed the process, because the cluster could not have survived
     /// them.
     power_cuts

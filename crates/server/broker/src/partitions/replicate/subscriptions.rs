@@ -85,11 +85,9 @@ pub(crate) fn push_high_watermark(ctx: &Context, hosted: &Hosted, news: PushHigh
 pub(crate) fn subscribe(ctx: &Context, hosted: &mut Hosted, to: SubscribeTo) -> Option<Event> {
     let key = hosted.key(to.subscription, to.leader_epoch);
     let message = convert::to_subscription(key, to.next_offset, to.last_epoch, to.credit_bytes);
-    let target = ctx.shared.target(to.leader);
     // No link is opened while the disk is too full to store new batches.
-    let target = target.filter(|_| ctx.directory.space.level() < Level::ReadOnly);
-    let link = target.and_then(|target| ctx.shared.streams.links.link(&target, &ctx.shared));
-    match link {
+    let has_room = ctx.directory.space.level() < Level::ReadOnly;
+    match has_room.then(|| ctx.shared.link(to.leader, ctx.index)).flatten() {
         Some(link) if link.subscribe(hosted.id, to.subscription, message) => {
             hosted.link = Some((to.subscription, link));
             None

@@ -209,6 +209,7 @@ impl Partitions {
             None => (Origin::Client, None),
         };
         trace.end(Step::Checks, self.shared.clock.moment());
+        self.shared.pace(partition, accepted.batch.size()).await;
         let workers = &self.shared.workers;
         let Ok(admission) = workers.admit_produced(partition, accepted.batch.size()).await else {
             return self.refuse(done, self.shared.hosting.not_hosted(partition));

@@ -5,8 +5,9 @@ use std::collections::VecDeque;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use klamm_hosting::syncs::Outcome;
 use klamm_hosting::{Disposal, NamedPartition, Placement};
-use klamm_log::{CompactedTo, Journal, Log, LogConfig, ReadError};
+use klamm_log::{CompactedTo, Log, LogConfig, ReadError};
 use klamm_partition::{DiskResult, Opened, ReadFailure, Records, TruncationError};
 use klamm_record::Batch;
 use klamm_replication::effect::Push;
@@ -18,6 +19,7 @@ use crate::api::{
     ActiveProducer, DeleteRecordsRequest, EpochEnd, EpochEndRequest, ListOffsetRequest, ListedOffset, PartitionError,
     PartitionStatus,
 };
+use crate::partitions::state::commit_trigger::Cohort;
 use crate::partitions::state::fetches::Fetch;
 use crate::partitions::state::inbox::Admission;
 use crate::partitions::state::produce_trace::ProduceTrace;
@@ -108,8 +110,12 @@ pub(crate) enum Command {
     DeleteRecords(Box<DeleteRecordsCommand>),
     /// A thread has run a job of the worker's flusher.
     Flushed(Box<DiskResult>),
-    /// The worker's journal is ready.
-    Journal(Box<Journal>),
+    /// Other workers get work together with this worker's next command.
+    Join(Arc<Cohort>),
+    /// The journal has written or refused the worker's part.
+    Settle(Outcome),
+    /// The journal needs the space of these partitions' batches.
+    Sync(Vec<TopicPartition>),
     /// The worker's ring may have written a group commit of the journal.
     RingReady,
     Push(Box<PendingPush>),

@@ -59,8 +59,10 @@ pub struct PartitionsConfig {
     /// Whether leaders redirect consumers to a follower in the consumer's rack.
     pub redirects_consumers: bool,
     pub flush_threads: usize,
-    /// The size of a worker's journal; 0: none.
+    /// The journal's size for each data thread; 0: none.
     pub journal_bytes: u64,
+    /// An absolute path for the journals, instead of their data directories.
+    pub journal_dir: Option<PathBuf>,
     /// The share of the time, in percent, in which the disk may flush batches that this broker catches up on.
     pub catch_up_disk_percent: u32,
     /// How fast leaders may send batches that this broker catches up on; 0: no limit.

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use klamm_hosting::syncs;
 use klamm_log::{CacheDemand, JournalRing};
 use klamm_partition::Flusher;
 use klamm_partition::worker::{Turns, WaitingFetches};
@@ -14,6 +13,7 @@ use klamm_types::{BrokerEpoch, Moment, NodeId, TopicPartition};
 use tokio::task::JoinSet;
 
 use crate::partitions::state::command::Command;
+use crate::partitions::state::commit_trigger::Cohort;
 use crate::partitions::state::directory::Directory;
 use crate::partitions::state::fetches::FetchCaller;
 use crate::partitions::state::hosted::Hosted;
@@ -46,6 +46,8 @@ pub(crate) struct Context {
     /// The follower whose acknowledgement the current step handles.
     pub acknowledging: Option<NodeId>,
     pub flusher: Flusher,
+    /// Held until the next flushes have started.
+    pub cohorts: Vec<Arc<Cohort>>,
     /// `None` if a thread writes the journal.
     pub ring: Option<WorkerRing>,
     pub fetches: WaitingFetches<FetchCaller>,
@@ -68,10 +70,11 @@ impl Context {
     pub fn new(shared: Arc<Shared>, directory: Arc<Directory>, index: usize) -> Context {
         Context {
             now: shared.clock.now(),
+            flusher: Flusher::new(Arc::clone(&directory.writes.journal), index),
             shared,
             directory,
             index,
-            flusher: Flusher::new(syncs::Limits::default()),
+            cohorts: Vec::new(),
             acknowledging: None,
             ring: None,
             fetches: WaitingFetches::default(),

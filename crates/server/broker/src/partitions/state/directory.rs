@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 
 use crate::clock::Clock;
 use crate::partitions::state::command::Release;
+use crate::partitions::state::disk_writes::DiskWrites;
 use crate::partitions::state::health::Health;
 use crate::partitions::state::hosted::MarkGate;
 use crate::partitions::state::log_starts::LogStarts;
@@ -51,6 +52,8 @@ pub struct DirectoryStatus {
     pub room: Option<Room>,
     /// Directories with the same number share their space.
     pub file_system: u64,
+    /// The share of the recent time in which writers have queued for the disk.
+    pub saturation_percent: u8,
 }
 
 impl DirectoryStatus {
@@ -61,6 +64,7 @@ impl DirectoryStatus {
             failure: Some(failure),
             room: None,
             file_system: 0,
+            saturation_percent: 0,
         }
     }
 }
@@ -75,6 +79,7 @@ pub(crate) struct Directory {
     pub data: Arc<DataDir>,
     pub space: Space,
     pub threads: Threads,
+    pub writes: DiskWrites,
     pub health: Arc<Health>,
     pub scrubbing: Scrubbing,
     pub probe: BusyTimer,
@@ -127,6 +132,7 @@ impl Directory {
             room: failure.is_none().then(|| self.space.room()),
             failure,
             file_system: self.file_system,
+            saturation_percent: self.writes.saturation_percent(self.clock.moment()),
         }
     }
 }

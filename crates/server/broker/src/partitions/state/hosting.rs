@@ -9,7 +9,7 @@ use klamm_hosting::Roster;
 use klamm_metadata::Image;
 use klamm_partition::Opened;
 use klamm_types::{DirectoryId, ErrorCode, TopicId, TopicPartition};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 
 use crate::api::{LeaderHint, PartitionError};
 use crate::partitions::state::command::Applying;
@@ -18,7 +18,8 @@ use crate::partitions::topic::settings::TopicSettings;
 
 pub(crate) struct Hosting {
     pub image: ArcSwap<Image>,
-    pub settings: RwLock<HashMap<TopicId, Arc<TopicSettings>>>,
+    /// Changes only under the lock of `assigned`.
+    pub settings: ArcSwap<foldhash::HashMap<TopicId, Arc<TopicSettings>>>,
     pub roles: Roles,
     pub assigned: Mutex<Assigned>,
 }
@@ -36,7 +37,7 @@ impl Hosting {
     pub fn new(roster: Roster) -> Hosting {
         Hosting {
             image: ArcSwap::default(),
-            settings: RwLock::default(),
+            settings: ArcSwap::default(),
             roles: Roles::default(),
             assigned: Mutex::new(Assigned {
                 roster,
@@ -47,7 +48,7 @@ impl Hosting {
     }
 
     pub fn topic_settings(&self, topic: TopicId) -> Option<Arc<TopicSettings>> {
-        self.settings.read().get(&topic).cloned()
+        self.settings.load().get(&topic).cloned()
     }
 
     pub fn replica_lag_time_max(&self) -> Duration {

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// Bytes for each semaphore permit.
 const BYTES_PER_PERMIT: usize = 1024;
-/// Partitions are hashed onto this many shares. It is a prime, because the same hash chooses the worker.
+/// Partitions are hashed onto this many shares.
 const SHARES: u64 = 251;
 /// One share may take the producers' space divided by this, so that a flooded partition leaves room for the others.
 const SHARE_DIVISOR: usize = 16;
@@ -113,12 +113,17 @@ impl<T> Inbox<T> {
 
     /// Puts an item at the end. Never waits.
     pub fn push(&self, item: T) -> Result<(), Closed> {
+        self.push_all([item])
+    }
+
+    /// Like `push`, for items that are to be taken together.
+    pub fn push_all(&self, items: impl IntoIterator<Item = T>) -> Result<(), Closed> {
         let mut state = self.state.lock();
         if state.closed {
             return Err(Closed);
         }
         let was_empty = state.queue.is_empty();
-        state.queue.push_back(item);
+        state.queue.extend(items);
         drop(state);
         if was_empty {
             self.ready.notify_one();

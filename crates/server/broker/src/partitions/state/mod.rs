@@ -3,12 +3,14 @@
 //! A module may use only the groups above its own; `tests/structure` checks that.
 
 // Values and queues that know nothing of workers.
+pub(crate) mod commit_trigger;
 pub(crate) mod config;
 pub(crate) mod fetches;
 pub(crate) mod health;
 pub(crate) mod inbox;
 pub(crate) mod log_starts;
 pub(crate) mod mailbox;
+pub(crate) mod placement;
 pub(crate) mod produce_trace;
 pub(crate) mod replies;
 pub(crate) mod roles;
@@ -31,6 +33,7 @@ pub(crate) mod workers;
 // The state of one data directory, and of the moves between directories.
 pub(crate) mod directory;
 pub(crate) mod directory_moves;
+pub(crate) mod disk_writes;
 
 // The state of the whole broker.
 pub(crate) mod shared;

@@ -5,9 +5,11 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use klamm_hosting::Throttles;
+use klamm_hosting::{Throttles, syncs};
+use klamm_metadata::Image;
+use klamm_metadata::config::Durability;
 use klamm_partition::worker::CompactionHolds;
-use klamm_replication::{Event, SubscriptionNumber};
+use klamm_replication::{Event, Lane, SubscriptionNumber};
 use klamm_types::{BrokerEpoch, DirectoryId, Moment, NodeId, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -30,8 +32,8 @@ use crate::partitions::state::workers::Workers;
 use crate::partitions::to_controller::ToController;
 use crate::partitions::to_controller::suspects::Suspicion;
 use crate::replica_streams::followers::{FollowerPair, Followers};
-use crate::replica_streams::links::{Links, Target};
-use crate::replica_streams::{Identity, StreamHost, Streams};
+use crate::replica_streams::links::{LeaderLink, LinkPlace, Links, Target};
+use crate::replica_streams::{Identity, LINKS_MAX, StreamHost, Streams};
 use crate::space::{Level, Room};
 use crate::tier::Tier;
 use crate::validation::Validation;
@@ -39,6 +41,8 @@ use crate::validation::Validation;
 /// The limits of one replica stream's share of `replica_bytes_max`.
 pub(crate) const STREAM_BYTES_MIN: usize = 1 << 20;
 const STREAM_BYTES_MAX: usize = 64 << 20;
+/// A leader gets several links only if each has this share, because a small window slows a distant follower.
+const LINK_BYTES_MIN: usize = 8 << 20;
 
 /// A subscription that gets credit.
 pub(crate) type Grantee = (TopicPartition, SubscriptionNumber);
@@ -103,6 +107,23 @@ impl Shared {
         })
     }
 
+    /// The link on which a worker follows a leader; `None` as for [`Shared::target`], and if this broker is stopping.
+    pub(crate) fn link(self: &Arc<Self>, leader: NodeId, worker: usize) -> Option<Arc<LeaderLink>> {
+        let image = self.hosting.image.load();
+        let links = self.links_per_leader(peers_in(&image));
+        let rank = image
+            .brokers()
+            .keys()
+            .filter(|&&id| id < leader && id != self.config.node)
+            .count();
+        let index = worker % links;
+        let place = LinkPlace {
+            index: index as u32,
+            thread: rank * links + index,
+        };
+        self.streams.links.link(&self.target(leader)?, place, self)
+    }
+
     /// Calls `then` after `delay`; it must not block. If the broker stops first, it is not called.
     pub(crate) fn after(self: &Arc<Self>, delay: Duration, then: impl FnOnce(&Arc<Shared>) + Send + 'static) {
         let weak = Arc::downgrade(self);
@@ -112,6 +133,50 @@ impl Shared {
                 then(&shared);
             }
         });
+    }
+
+    /// Holds a small batch back while its disk's journal fills faster than it drains.
+    pub(crate) async fn pace(&self, partition: TopicPartition, bytes: usize) {
+        if let Some(directory) = self.pacing_directory(partition, bytes) {
+            // The box keeps the caller's future small.
+            Box::pin(directory.writes.admit(&self.clock, bytes)).await;
+        }
+    }
+
+    /// Like [`Shared::pace`], for a leader's message. It queues once per disk, so that a follower keeps up with its leader.
+    async fn pace_replicated(&self, events: &[(TopicPartition, Event)]) {
+        let mut by_directory: BTreeMap<usize, usize> = BTreeMap::new();
+        for (partition, event) in events {
+            if let Event::ReplicaBatches(batches) = event
+                && batches.lane == Lane::InSync
+                && let Some(directory) = self.pacing_directory(*partition, batches.size())
+            {
+                *by_directory.entry(directory.number).or_default() += batches.size();
+            }
+        }
+        for (number, bytes) in by_directory {
+            self.directories[number].writes.admit(&self.clock, bytes).await;
+        }
+    }
+
+    /// The partition's directory, if its journal is draining and would get these bytes.
+    fn pacing_directory(&self, partition: TopicPartition, bytes: usize) -> Option<&Directory> {
+        let directory = self.directory_of(partition);
+        let is_paced = directory.writes.journal.is_draining()
+            && bytes <= syncs::Limits::default().partition_bytes_max
+            && self.hosting.topic_settings(partition.topic)?.durability == Durability::Fsync;
+        is_paced.then_some(directory)
+    }
+
+    /// The number of links to each leader. All leaders together give each data thread one, if the memory allows.
+    fn links_per_leader(&self, peers: usize) -> usize {
+        let affordable = self.config.replica_bytes_max / peers / LINK_BYTES_MIN;
+        self.config
+            .data_threads
+            .count()
+            .div_ceil(peers)
+            .min(affordable)
+            .clamp(1, LINKS_MAX)
     }
 
     pub(crate) fn has_several_directories(&self) -> bool {
@@ -157,6 +222,10 @@ impl Shared {
     }
 }
 
+fn peers_in(image: &Image) -> usize {
+    image.brokers().len().saturating_sub(1).max(1)
+}
+
 impl StreamHost for Shared {
     fn identity(&self) -> Option<Identity> {
         *self.streams.identity.read()
@@ -175,11 +244,14 @@ impl StreamHost for Shared {
     }
 
     async fn tell_replicated(&self, events: Vec<(TopicPartition, Event)>) {
+        self.pace_replicated(&events).await;
         self.workers.send_replicated(events).await;
     }
 
     fn stream_bytes_max(&self) -> usize {
-        let streams = 2 * self.hosting.image.load().brokers().len().saturating_sub(1).max(1);
+        let peers = peers_in(&self.hosting.image.load());
+        // Followers with more threads than this broker open more links.
+        let streams = 2 * (peers * self.links_per_leader(peers)).max(self.streams.followers.count());
         (self.config.replica_bytes_max / streams).clamp(STREAM_BYTES_MIN, STREAM_BYTES_MAX)
     }
 

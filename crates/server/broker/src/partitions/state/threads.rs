@@ -30,7 +30,7 @@ pub(crate) struct Flushing {
 /// The threads of one data directory.
 pub(crate) struct Threads {
     pub flushes: DiskThreads,
-    /// Writes group commits where io_uring can't. Each journal has one thread, because it has one write at a time.
+    /// Writes group commits where io_uring can't. One thread suffices for one write at a time.
     pub journal: DiskThreads,
     /// Syncs segments whose batches are in a journal.
     pub syncs: DiskThreads,
@@ -54,10 +54,10 @@ pub(crate) struct Threads {
 }
 
 impl Threads {
-    pub fn start(config: &PartitionsConfig, workers: usize) -> std::io::Result<Threads> {
+    pub fn start(config: &PartitionsConfig) -> std::io::Result<Threads> {
         Ok(Threads {
             flushes: pool("klamm-flush", config.flush_threads, usize::MAX)?,
-            journal: pool("klamm-journal", workers, usize::MAX)?,
+            journal: pool("klamm-journal", 1, usize::MAX)?,
             syncs: pool("klamm-sync", config.capacity.sync_threads, usize::MAX)?,
             catch_up_flushes: Mutex::new(Bursts::new(config.flush_threads, config.catch_up_disk_percent)),
             reads: pool("klamm-read", config.background_threads, BACKGROUND_OPEN_MAX)?,

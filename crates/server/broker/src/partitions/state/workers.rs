@@ -1,9 +1,7 @@
 //! The workers as others see them: their queues, the partitions that each owns, and since when each is busy.
 //!
-//! Every data directory has the same number of workers, and a hash chooses among them.
+//! Every data directory has the same number of workers, and the [`WorkerTable`] chooses among them.
 
-use std::collections::VecDeque;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,20 +15,31 @@ use tokio::sync::oneshot;
 
 use crate::api::PartitionStatus;
 use crate::partitions::state::command::{Command, Events, ProduceCommand};
+use crate::partitions::state::commit_trigger::{Cohort, CommitTrigger};
 use crate::partitions::state::config::PartitionsConfig;
 use crate::partitions::state::health::{HangTolerance, Health, unless_hung};
 use crate::partitions::state::inbox::{Admission, Closed, Inbox, Space};
+use crate::partitions::state::placement::{WorkerTable, hash_of};
 use crate::replica_streams::followers::FollowerPair;
 
 /// The number of each hosted replica's data directory. The first directory answers for all other partitions.
 type Routes = HashMap<TopicPartition, usize>;
+
+/// The items of one worker.
+struct Portion<T> {
+    worker: usize,
+    items: Vec<T>,
+    cohort: Option<Arc<Cohort>>,
+}
 
 pub(crate) struct Workers {
     inboxes: Vec<Arc<Inbox<Command>>>,
     /// For each worker, the space of the batches from leaders that it has not appended yet.
     replicated: Vec<Space>,
     busy_timers: Vec<BusyTimer>,
-    writes: Vec<BusyTimer>,
+    pub table: WorkerTable,
+    /// By directory.
+    triggers: Vec<Arc<CommitTrigger>>,
     per_directory: usize,
     /// `None` with one directory. A sender holds the lock until its command is queued, so that no command of a
     /// replica that moves overtakes another.
@@ -49,7 +58,8 @@ impl Workers {
                 .map(|_| Space::new(config.replica_bytes_max / count))
                 .collect(),
             busy_timers: (0..count).map(|_| BusyTimer::default()).collect(),
-            writes: (0..count).map(|_| BusyTimer::default()).collect(),
+            table: WorkerTable::new(per_directory),
+            triggers: (0..healths.len().max(1)).map(|_| Arc::default()).collect(),
             per_directory,
             routes: (!healths.is_empty()).then(RwLock::default),
             healths,
@@ -63,14 +73,7 @@ impl Workers {
 
     fn owner_by(&self, routes: Option<&Routes>, partition: TopicPartition) -> usize {
         let directory = routes.and_then(|routes| routes.get(&partition).copied());
-        directory.unwrap_or(0) * self.per_directory + self.owner_within_directory(partition)
-    }
-
-    pub fn owner_within_directory(&self, partition: TopicPartition) -> usize {
-        match self.per_directory {
-            1 => 0,
-            workers => (hash_of(partition) % workers as u64) as usize,
-        }
+        directory.unwrap_or(0) * self.per_directory + self.table.worker(partition)
     }
 
     /// The number of a replica's data directory. With several directories, `None` if the replica is not hosted.
@@ -168,9 +171,44 @@ impl Workers {
         &self.busy_timers
     }
 
-    /// The writes to the journals, by worker.
-    pub fn writes(&self) -> &[BusyTimer] {
-        &self.writes
+    pub fn trigger(&self, directory: usize) -> &Arc<CommitTrigger> {
+        &self.triggers[directory]
+    }
+
+    /// Sends a command to a worker. If that worker has ended, the command is dropped, which tells its caller.
+    pub fn push(&self, worker: usize, command: Command, cohort: Option<Arc<Cohort>>) {
+        let _ = self.inboxes[worker].push_all(cohort.map(Command::Join).into_iter().chain([command]));
+    }
+
+    /// Splits items by their partitions' workers, and keeps their order. The workers of each directory form a cohort.
+    fn split<T>(&self, routes: Option<&Routes>, items: Vec<T>, partition: fn(&T) -> TopicPartition) -> Vec<Portion<T>> {
+        let owner = |item: &T| self.owner_by(routes, partition(item));
+        let portion = |worker, items| Portion {
+            worker,
+            items,
+            cohort: None,
+        };
+        let Some(first) = items.first().map(owner) else {
+            return Vec::new();
+        };
+        if items.iter().all(|item| owner(item) == first) {
+            return vec![portion(first, items)];
+        }
+        let mut portions: Vec<_> = (0..self.inboxes.len())
+            .map(|worker| portion(worker, Vec::new()))
+            .collect();
+        for item in items {
+            portions[owner(&item)].items.push(item);
+        }
+        portions.retain(|portion| !portion.items.is_empty());
+        let directory = |portion: &Portion<T>| portion.worker / self.per_directory;
+        for members in portions.chunk_by_mut(|one, other| directory(one) == directory(other)) {
+            let cohort = self.triggers[directory(&members[0])].cohort();
+            members
+                .iter_mut()
+                .for_each(|member| member.cohort = Some(Arc::clone(&cohort)));
+        }
+        portions
     }
 
     /// Sends a command to the worker that owns the partition. Returns false if the worker has ended.
@@ -181,13 +219,10 @@ impl Workers {
     }
 
     /// Sends each worker one command with its batches, in order.
-    pub fn send_batches(&self, mut batches: Vec<ProduceCommand>) {
+    pub fn send_batches(&self, batches: Vec<ProduceCommand>) {
         let routes = self.routes.as_ref().map(RwLock::read);
-        let owner = |batch: &ProduceCommand| self.owner_by(routes.as_deref(), batch.partition);
-        while let Some(worker) = batches.first().map(owner) {
-            let others = batches.extract_if(.., |batch| owner(batch) != worker).collect();
-            // If the worker has ended, the dropped replies tell the caller.
-            let _ = self.inboxes[worker].push(Command::Produce(std::mem::replace(&mut batches, others)));
+        for Portion { worker, items, cohort } in self.split(routes.as_deref(), batches, |batch| batch.partition) {
+            self.push(worker, Command::Produce(items), cohort);
         }
     }
 
@@ -244,33 +279,29 @@ impl Workers {
     }
 
     /// Sends a leader's events to each worker once that worker has room for their batches.
-    pub async fn send_replicated(&self, mut events: Vec<(TopicPartition, Event)>) {
+    pub async fn send_replicated(&self, events: Vec<(TopicPartition, Event)>) {
         let size = |(_, event): &(_, Event)| match event {
             Event::ReplicaBatches(batches) => batches.size(),
             _ => 0,
         };
-        while let Some((worker, others)) = self.split_by_owner(&mut events) {
-            let own = std::mem::replace(&mut events, others);
-            let admitted = self.replicated[worker].admit(own.iter().map(size).sum());
-            match unless_hung(self.health(worker).map(Arc::as_ref), HangTolerance::Read, admitted).await {
-                Some(admission) => self.send_events(own, None, admission.ok()),
-                // The stream also serves other disks. The replicas of a stalled one subscribe again later.
-                None => self.send_events(own.into_iter().map(|(id, event)| (id, without_room(event))), None, None),
-            }
-        }
-    }
-
-    /// Keeps the events of the first event's worker. Returns that worker and the other events.
-    fn split_by_owner<T>(&self, events: &mut Vec<(TopicPartition, T)>) -> Option<(usize, Vec<(TopicPartition, T)>)> {
-        let routes = self.routes.as_ref().map(RwLock::read);
-        let owner = |partition| self.owner_by(routes.as_deref(), partition);
-        let worker = owner(events.first()?.0);
-        Some((
+        let portions = self.split(self.routes.as_ref().map(RwLock::read).as_deref(), events, |event| {
+            event.0
+        });
+        for Portion {
             worker,
-            events
-                .extract_if(.., |(partition, _)| owner(*partition) != worker)
-                .collect(),
-        ))
+            mut items,
+            cohort,
+        } in portions
+        {
+            let admitted = self.replicated[worker].admit(items.iter().map(size).sum());
+            let admitted = unless_hung(self.health(worker).map(Arc::as_ref), HangTolerance::Read, admitted).await;
+            if admitted.is_none() {
+                // The stream also serves other disks. The replicas of a stalled one subscribe again later.
+                items = items.into_iter().map(|(id, event)| (id, without_room(event))).collect();
+            }
+            // A replica may have moved during the wait.
+            self.deliver(items, None, admitted.and_then(Result::ok), cohort);
+        }
     }
 
     /// Sends events to the workers that own their partitions, in order. `pair`: the streams on which they arrived.
@@ -279,37 +310,32 @@ impl Workers {
         &self,
         events: impl IntoIterator<Item = (TopicPartition, Event)>,
         pair: Option<&Arc<FollowerPair>>,
-        mut admission: Option<Admission>,
+        admission: Option<Admission>,
     ) {
-        let mut by_worker: Vec<VecDeque<(TopicPartition, Event)>> = Vec::new();
-        by_worker.resize_with(self.inboxes.len(), VecDeque::new);
-        let (routes, mut first) = (self.routes.as_ref().map(RwLock::read), None);
-        for (partition, event) in events {
-            let worker = self.owner_by(routes.as_deref(), partition);
-            first.get_or_insert(worker);
-            by_worker[worker].push_back((partition, event));
-        }
-        for (worker, events) in by_worker.into_iter().enumerate() {
-            if !events.is_empty() {
-                let events = Events {
-                    events,
-                    pair: pair.cloned(),
-                    admission: admission.take_if(|_| first == Some(worker)),
-                };
-                // The worker may have ended.
-                let _ = self.inboxes[worker].push(Command::Events(Box::new(events)));
-            }
+        self.deliver(events.into_iter().collect(), pair, admission, None);
+    }
+
+    fn deliver(
+        &self,
+        events: Vec<(TopicPartition, Event)>,
+        pair: Option<&Arc<FollowerPair>>,
+        mut admission: Option<Admission>,
+        mut outer: Option<Arc<Cohort>>,
+    ) {
+        let routes = self.routes.as_ref().map(RwLock::read);
+        let first = events.first().map(|event| self.owner_by(routes.as_deref(), event.0));
+        for Portion { worker, items, cohort } in self.split(routes.as_deref(), events, |event| event.0) {
+            let events = Events {
+                events: items.into(),
+                pair: pair.cloned(),
+                admission: admission.take_if(|_| first == Some(worker)),
+            };
+            self.push(worker, Command::Events(Box::new(events)), outer.take().or(cohort));
         }
     }
 }
 
-fn hash_of(partition: TopicPartition) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    partition.hash(&mut hasher);
-    hasher.finish()
-}
-
-/// When a worker started its current task, or the write to its journal.
+/// When a worker started its current task, or a disk its current write.
 #[derive(Debug)]
 pub(crate) struct BusyTimer(AtomicU64);
 

@@ -1,11 +1,10 @@
 //! Simulated disks that fail, or lie about what they have stored. The brokers themselves work.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use klamm_log::SimDisk;
 use klamm_log::disk::sim::{Effect, Fault, Operation};
-use klamm_log::{JournalContent, SimDisk};
 use klamm_types::ErrorCode;
 
 use super::harness::*;
@@ -158,40 +157,6 @@ async fn a_journal_that_cannot_be_read_is_reported_until_a_clean_stop() {
     cluster.add(0, LastStop::Clean).await;
     assert!(!cluster.node(0).report.replicas[0].unflushed);
     cluster.node(0).partitions.wait_for_journals().await;
-    cluster.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partition_is_never_in_two_journals_when_the_number_of_threads_changes() {
-    let mut disks = vec![Arc::new(SimDisk::new())];
-    let mut cluster = Cluster::journalled(&disks).await;
-    cluster
-        .change(|meta| meta.create_topic(1, "orders", &[0], &[("min.insync.replicas", "1")]))
-        .await;
-    let (mut values, mut used) = (Vec::new(), BTreeSet::new());
-    for threads in [1, 2, 3, 4, 5, 1] {
-        cluster.storage[0].data_threads = threads;
-        disks = cluster.lose_power(&disks).await;
-        cluster.change(|meta| meta.change(ORDERS, Some(0), &[0])).await;
-        cluster.node(0).partitions.wait_for_journals().await;
-        led(cluster.node(0), ORDERS).await;
-        for value in ["a", "b"] {
-            produce(cluster.node(0), ORDERS, value).await.unwrap();
-            values.push(value);
-        }
-        let read_journal =
-            |number| JournalContent::read(&*disks[0], &cluster.folder(0).join(format!("journal.{number}")));
-        let has_orders = |number: &usize| {
-            read_journal(*number)
-                .unwrap()
-                .is_some_and(|content| content.has(ORDERS))
-        };
-        let holders: Vec<usize> = (0..5).filter(has_orders).collect();
-        assert_eq!(holders.len(), 1, "with {threads} threads: {holders:?}");
-        used.extend(holders);
-        assert_eq!(read(cluster.node(0), ORDERS, values.len()).await, values);
-    }
-    assert!(used.len() > 1, "the partition has changed its worker");
     cluster.stop().await;
 }
 

@@ -14,8 +14,7 @@ const NEVER: Duration = Duration::from_secs(86_400);
 async fn two_workers() -> (Cluster, [TopicPartition; 2], FetchRequest) {
     let cluster = Cluster::start(1).await;
     let workers = &cluster.node(0).partitions.shared.workers;
-    let other = (2..100).find(|&topic| workers.owner(partition(topic, 0)) != workers.owner(ORDERS));
-    let topics = [1, other.unwrap()];
+    let topics = [1, 2];
     for topic in topics {
         cluster
             .change(|meta| meta.create_topic(topic, &format!("t{topic}"), &[0], &[]))
@@ -23,6 +22,7 @@ async fn two_workers() -> (Cluster, [TopicPartition; 2], FetchRequest) {
         led(cluster.node(0), partition(topic, 0)).await;
     }
     let both = topics.map(|topic| partition(topic, 0));
+    assert_ne!(workers.owner(both[0]), workers.owner(both[1]));
     let mut request = fetch_request(both[0], 0, NEVER);
     request.partitions.extend(fetch_request(both[1], 0, NEVER).partitions);
     (cluster, both, request)

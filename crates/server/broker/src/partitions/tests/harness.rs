@@ -193,6 +193,7 @@ impl Node {
             tier: None,
             flush_threads: 2,
             journal_bytes: storage.journal_bytes,
+            journal_dir: None,
             slow_request: Duration::ZERO,
             catch_up_disk_percent: 50,
             redirects_consumers: false,

@@ -9,6 +9,7 @@ mod fetches;
 mod full;
 mod gated;
 pub(crate) mod harness;
+mod journals;
 mod mirroring;
 mod moves;
 mod orders;

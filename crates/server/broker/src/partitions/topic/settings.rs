@@ -5,7 +5,8 @@ use std::sync::Arc;
 use klamm_log::{CompactionRules, LogConfig};
 use klamm_metadata::Image;
 use klamm_metadata::config::{
-    Compression as TopicCodec, OFFSETS_TOPIC, TimestampType as TopicTimestamps, TopicConfig, ValidationConfig,
+    Compression as TopicCodec, Durability, OFFSETS_TOPIC, TimestampType as TopicTimestamps, TopicConfig,
+    ValidationConfig,
 };
 use klamm_record::{Compression, CompressionLevel, TimestampType};
 use klamm_replication::Access;
@@ -23,6 +24,7 @@ pub struct TopicSettings {
     /// With the topic's name, from which subjects are derived.
     pub validation: Option<(Arc<str>, ValidationConfig)>,
     pub log: LogConfig,
+    pub durability: Durability,
 }
 
 impl TopicSettings {
@@ -43,6 +45,7 @@ impl TopicSettings {
             produce: produce_rules(&topic),
             validation: image.validation_config(name).map(|config| (name.into(), config)),
             log,
+            durability: topic.durability,
         }
     }
 

@@ -51,7 +51,7 @@ pub(crate) fn compact(slots: &mut Slots, ctx: &mut Context) {
 
 /// The partitions of all compacted topics, so that the periodic check does not visit the other logs.
 fn compacted_partitions(shared: &Shared) -> Vec<TopicPartition> {
-    let (image, settings) = (shared.hosting.image.load(), shared.hosting.settings.read());
+    let (image, settings) = (shared.hosting.image.load(), shared.hosting.settings.load());
     let compacted = settings
         .iter()
         .filter(|(_, settings)| settings.log.compaction.is_some());

@@ -91,13 +91,13 @@ async fn watch(weak: Weak<Shared>, number: usize) {
 }
 
 fn look(shared: &Shared, directory: &Directory, disk: &mut DiskWatch) {
-    let oldest = |busy_timers: &[BusyTimer]| {
-        let own = busy_timers[directory.workers.clone()].iter();
-        own.filter_map(BusyTimer::busy_since).min()
-    };
-    let syncs = [oldest(shared.workers.writes()), directory.probe.busy_since()];
+    let busy_timers = &shared.workers.busy_timers()[directory.workers.clone()];
+    let syncs = [
+        directory.writes.journal_write.busy_since(),
+        directory.probe.busy_since(),
+    ];
     let activity = Activity {
-        worker: oldest(shared.workers.busy_timers()),
+        worker: busy_timers.iter().filter_map(BusyTimer::busy_since).min(),
         sync: syncs.into_iter().flatten().min(),
     };
     // The limit is looked up only for a disk that is busy, which is rare at any one moment.

@@ -11,7 +11,7 @@ use crate::partitions::scrub;
 use crate::partitions::state::command::{Command, applying_for_thread};
 use crate::partitions::state::directory::Directory;
 use crate::partitions::state::shared::Shared;
-use crate::partitions::write::deletions;
+use crate::partitions::write::{deletions, journals};
 use crate::space::{self, Level, User, Watch};
 
 /// How often logs are checked for compaction. Short, for the sake of topics that keep tombstones only for moments.
@@ -30,7 +30,7 @@ struct Due {
 }
 
 /// Runs until it is told to stop, or the directory has failed.
-pub(crate) fn keep_house(shared: &Arc<Shared>, directory: &Directory, stopped: &mpsc::Receiver<()>) {
+pub(crate) fn keep_house(shared: &Arc<Shared>, directory: &Arc<Directory>, stopped: &mpsc::Receiver<()>) {
     let now = Instant::now();
     let mut due = Due {
         checkpoint: now + shared.config.checkpoint_interval,
@@ -49,6 +49,7 @@ pub(crate) fn keep_house(shared: &Arc<Shared>, directory: &Directory, stopped: &
         throttle::space_measured(shared, directory);
         scrub::measure(shared);
         if is_due(&mut due.checkpoint, shared.config.checkpoint_interval) {
+            journals::checkpoint(shared, directory);
             gather_checkpoints(shared, directory);
             deletions::write(shared, directory);
         }

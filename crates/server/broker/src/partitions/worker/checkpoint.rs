@@ -13,15 +13,12 @@ impl Worker {
     pub(super) fn checkpoint(&mut self, _applying: Applying) {
         self.producers.sweep(&mut self.slots, &self.ctx);
         self.shares.evict(&mut self.slots, &mut self.ctx);
-        self.renew_failed_journal();
-        self.ctx.flusher.sync_overdue(self.ctx.now.moment, &self.slots);
         let touched = self.ctx.take_touched();
         self.prepare_resume_points(&touched);
         let cooled = std::mem::replace(&mut self.cooling, touched.clone());
         let is_idle =
             |partition: &_| matches!(self.slots.get(partition), Some(Slot::Ready(hosted, _)) if !hosted.touched);
         self.chores.add(cooled.into_iter().filter(is_idle).map(Chore::Release));
-        self.run_flush_tasks();
         for partition in touched {
             let Some(Slot::Ready(hosted, log)) = self.slots.get_mut(&partition) else {
                 continue;

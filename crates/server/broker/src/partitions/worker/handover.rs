@@ -47,7 +47,7 @@ impl Worker {
         };
         self.ctx.forget_deadline(&mut hosted);
         self.ctx.notify_share_groups(&hosted);
-        self.ctx.flusher.forget(partition);
+        self.ctx.flusher.forget(self.ctx.now.moment, partition);
         self.ctx.fetches.wake_all(&mut hosted.replica);
         let path = moving.target.data.path.display();
         tracing::info!(partition = &*hosted.name, %path, "a replica has moved to another data directory");

@@ -213,7 +213,7 @@ impl Worker {
             self.ctx.notify_share_groups(hosted);
             self.ctx.fetches.wake_all(&mut hosted.replica);
         }
-        self.ctx.flusher.forget(id);
+        self.ctx.flusher.forget(self.ctx.now.moment, id);
         // The partition's next replica may already run in another data directory.
         let directory = self.ctx.shared.workers.directory_of(id);
         if directory.is_none_or(|number| number == self.ctx.directory.number) {
@@ -255,6 +255,7 @@ impl Worker {
 
     /// Closes every log cleanly. Logs that a background thread is working on are closed when they come back.
     pub(super) fn stop(&mut self, stopped: Applying) {
+        self.ctx.directory.writes.journal.close();
         self.stopping = true;
         self.stopped = Some(stopped);
         let partitions: Vec<TopicPartition> = self.slots.keys().copied().collect();

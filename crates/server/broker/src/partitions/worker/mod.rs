@@ -40,7 +40,7 @@ use crate::partitions::state::directory::Directory;
 use crate::partitions::state::hosted::{Incoming, PendingProduce, Slot, Slots};
 use crate::partitions::state::shared::Shared;
 use crate::partitions::upkeep::compaction;
-use crate::partitions::write::deletions;
+use crate::partitions::write::{deletions, ring};
 use crate::space::Level;
 
 /// Commands per iteration: after this many, flushes are started even if more commands are queued.
@@ -86,6 +86,7 @@ impl Worker {
 
     /// Runs until the inbox is closed, everything is stopped, or the data directory has failed.
     pub async fn run(mut self) {
+        ring::prepare(&mut self.ctx);
         let inbox = self.ctx.inbox();
         let mut commands = VecDeque::new();
         while !(self.has_failed() || (self.stopping && self.slots.is_empty())) {
@@ -225,7 +226,9 @@ impl Worker {
             }
             Command::DeleteRecords(command) => self.delete_records(command),
             Command::Flushed(result) => self.flushed(*result),
-            Command::Journal(journal) => self.use_journal(*journal),
+            Command::Join(cohort) => self.ctx.cohorts.push(cohort),
+            Command::Settle(outcome) => self.settle(outcome),
+            Command::Sync(partitions) => self.sync_all(partitions),
             Command::RingReady => self.ring_ready(),
             Command::Push(pending) => self.continue_push(*pending),
             Command::StreamHasRoom(stream) => self.stream_has_room(&stream),

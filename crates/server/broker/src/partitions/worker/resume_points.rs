@@ -17,7 +17,7 @@ use crate::partitions::state::hosted::{Hosted, Slot};
 
 /// Reading fewer bytes takes no longer than storing a point.
 const GAIN_BYTES_MIN: u64 = 256 << 10;
-/// The points that a worker prepares at one checkpoint. Each costs at least one sync.
+/// The points that a directory's workers prepare at one checkpoint. Each costs at least one sync.
 const POINTS_MAX: usize = 64;
 
 impl Worker {
@@ -38,7 +38,8 @@ impl Worker {
         due.dedup();
         let mut due = due.into_iter().map(|(_, partition)| partition);
         let is_behind = self.ctx.directory.threads.resume_points.open() > POINTS_MAX;
-        for partition in due.by_ref().take(if is_behind { 0 } else { POINTS_MAX }) {
+        let own = POINTS_MAX.div_ceil(self.ctx.directory.workers.len());
+        for partition in due.by_ref().take(if is_behind { 0 } else { own }) {
             if let Some(Slot::Ready(hosted, log)) = self.slots.get_mut(&partition) {
                 prepare_resume_point(log, hosted.replica.producers(), ResumeKind::Synced, GAIN_BYTES_MIN);
                 store(&self.ctx, hosted, log);

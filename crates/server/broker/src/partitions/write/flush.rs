@@ -5,21 +5,22 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use klamm_partition::DiskJob;
+use klamm_log::FlushJob;
+use klamm_partition::{DiskJob, DiskResult};
 use klamm_replication::Lane;
 
-use super::ring;
 use crate::pace::bursts::Bursts;
 use crate::partitions::state::command::Command;
 use crate::partitions::state::context::Context;
 use crate::partitions::state::directory::Directory;
+use crate::partitions::state::disk_writes::BackgroundSync;
 use crate::partitions::state::shared::Shared;
 use crate::partitions::state::slow_log::Operation;
 use crate::partitions::state::threads::Flushing;
 
-pub(crate) fn start(ctx: &mut Context, job: DiskJob) {
+/// A background sync waits for the next [`start_syncs`].
+pub(crate) fn start(ctx: &Context, job: DiskJob) {
     match job {
-        DiskJob::GroupCommit(write) => ring::start(ctx, write),
         DiskJob::Flush(order, _) => {
             let (shared, directory, inbox) = (Arc::clone(&ctx.shared), ctx.directory.number, ctx.inbox());
             let flushing = Flushing { job, inbox };
@@ -32,13 +33,40 @@ pub(crate) fn start(ctx: &mut Context, job: DiskJob) {
                 Lane::CatchUp => in_bursts(&shared, &ctx.directory, |bursts, now| bursts.add(flushing, now)),
             }
         }
-        DiskJob::Sync(..) => {
-            let inbox = ctx.inbox();
-            ctx.directory.threads.syncs.submit_required(move || {
-                // The worker may have ended.
-                let _ = inbox.push(Command::Flushed(Box::new(job.run())));
-            });
+        DiskJob::Sync(partition, job) => {
+            let (worker, bytes) = (ctx.index, job.bytes());
+            ctx.directory
+                .writes
+                .sync_groups
+                .lock()
+                .add(BackgroundSync { worker, partition, job }, bytes);
         }
+    }
+}
+
+/// Starts as many groups of background syncs as the disk's budget allows.
+pub(crate) fn start_syncs(shared: &Arc<Shared>, directory: &Arc<Directory>) {
+    for group in std::iter::from_fn(|| directory.writes.sync_groups.lock().begin()) {
+        let (shared, here) = (Arc::clone(shared), Arc::clone(directory));
+        directory.threads.syncs.submit_required(move || {
+            let begun = Instant::now();
+            sync_group(&shared, group);
+            here.writes.sync_groups.lock().ended(begun.elapsed());
+            start_syncs(&shared, &here);
+        });
+    }
+}
+
+/// The files go to the device one by one, so that a write of the journal never waits behind a whole group.
+fn sync_group(shared: &Shared, group: Vec<BackgroundSync>) {
+    let is_alone = group.len() == 1;
+    let write_back = |BackgroundSync { worker, partition, job }| {
+        (worker, partition, if is_alone { Ok(job) } else { job.write_back() })
+    };
+    let written: Vec<_> = group.into_iter().map(write_back).collect();
+    for (worker, partition, job) in written {
+        let result = DiskResult::Sync(partition, job.and_then(FlushJob::run));
+        shared.workers.push(worker, Command::Flushed(Box::new(result)), None);
     }
 }
 
@@ -47,6 +75,7 @@ fn run(shared: &Shared, directory: &Directory, flushing: Flushing) {
     let result = flushing.job.run();
     let took = begun.elapsed();
     shared.metrics.flush_seconds.observe(took);
+    directory.writes.waited(shared.clock.moment(), took);
     shared
         .slow_log
         .operation(Operation::SegmentSync, &directory.data.path, took);

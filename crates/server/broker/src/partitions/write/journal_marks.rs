@@ -8,6 +8,8 @@ use klamm_log::disk::{OpenMode, remove_if_present};
 use klamm_log::{Disk, DiskError};
 
 const PREFIX: &str = ".needs-";
+/// The mark of a journal on another volume.
+pub(super) const EXTERNAL: &str = ".needs-external-journal";
 
 fn mark_of(journal: &Path) -> PathBuf {
     journal.with_file_name(format!("{PREFIX}{}", journal.file_name().unwrap_or_default().display()))
@@ -23,9 +25,12 @@ pub(crate) fn set(disk: &dyn Disk, journal: &Path) -> Result<(), DiskError> {
 
 /// MUST succeed before the journal may be removed.
 pub(crate) fn clear(disk: &dyn Disk, journal: &Path) -> Result<(), DiskError> {
-    let mark = mark_of(journal);
-    remove_if_present(disk, &mark).map_err(DiskError::at("removing", &mark))?;
-    sync_folder(disk, &mark)
+    remove(disk, &mark_of(journal))
+}
+
+pub(super) fn remove(disk: &dyn Disk, mark: &Path) -> Result<(), DiskError> {
+    remove_if_present(disk, mark).map_err(DiskError::at("removing", mark))?;
+    sync_folder(disk, mark)
 }
 
 fn sync_folder(disk: &dyn Disk, mark: &Path) -> Result<(), DiskError> {
@@ -40,10 +45,14 @@ pub(crate) struct Marked {
     pub is_missing: bool,
 }
 
+/// The marked journals inside the data directory.
 pub(crate) fn list(disk: &dyn Disk, data: &Path) -> Result<Vec<Marked>, DiskError> {
     let entries = disk.list(data).map_err(DiskError::at("listing", data))?;
     let marked = entries.iter().filter_map(|mark| {
-        let name = mark.name.strip_prefix(PREFIX)?;
+        let name = mark
+            .name
+            .strip_prefix(PREFIX)
+            .filter(|_| !mark.name.starts_with(EXTERNAL))?;
         Some(Marked {
             journal: data.join(name),
             mark: data.join(&mark.name),

@@ -2,8 +2,10 @@
 
 pub(crate) mod append;
 pub(crate) mod deletions;
+mod external_journal;
 pub(crate) mod flush;
-pub(crate) mod journal_marks;
+pub(crate) mod group_commits;
+mod journal_marks;
 pub(crate) mod journals;
 pub(crate) mod ring;
 pub(crate) mod unflushed;

@@ -1,32 +1,30 @@
-//! Writes the group commits of a worker's journal: through io_uring where the system permits it, else on a thread.
+//! Lets a directory's only worker write the journal through io_uring, which saves the switch to the journal thread.
 
 use std::io;
 use std::sync::Arc;
 
-use klamm_log::{Finished, JournalRing, JournalWrite, Spare};
-use klamm_partition::DiskResult;
+use klamm_hosting::syncs::Outcome;
+use klamm_log::{Finished, JournalRing, JournalWrite};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::task::JoinSet;
 
-use crate::pace::background::BackgroundPace;
+use super::group_commits;
 use crate::partitions::state::command::Command;
 use crate::partitions::state::context::{Context, WorkerRing};
-use crate::partitions::state::shared::Shared;
-use crate::partitions::state::slow_log::Operation;
 
 fn ring(ctx: &Context) -> io::Result<WorkerRing> {
     let ring = JournalRing::new()?;
     // SAFETY: an `OwnedFd` is the same open descriptor until it is dropped.
     #[allow(unsafe_code)]
     let signal = unsafe { AsyncFd::register_with_interest(ring.signal()?, Interest::READABLE) }?;
-    let (shared, index) = (Arc::clone(&ctx.shared), ctx.index);
+    let (shared, directory, index) = (Arc::clone(&ctx.shared), Arc::clone(&ctx.directory), ctx.index);
     let mut listener = JoinSet::new();
     listener.spawn(async move {
         while let Ok(mut ready) = signal.readable().await {
             // First this, then the look into the ring: no write is missed.
             ready.clear_ready();
-            ended(&shared, index);
+            group_commits::stop_timer(&shared, &directory);
             if shared.workers.inboxes()[index].push(Command::RingReady).is_err() {
                 return;
             }
@@ -40,63 +38,43 @@ fn ring(ctx: &Context) -> io::Result<WorkerRing> {
 
 /// Makes the worker ready to write its journal. MUST run on the worker's own thread.
 pub(crate) fn prepare(ctx: &mut Context) {
+    if ctx.directory.workers.len() > 1 || ctx.shared.config.journal_bytes == 0 {
+        return;
+    }
     match ring(ctx) {
         Ok(ring) => ctx.ring = Some(ring),
         Err(error) => tracing::info!(%error, "io_uring is unavailable: writing the journal from a thread"),
     }
 }
 
-/// Starts to write a group commit. `Command::RingReady` or `Command::Flushed` says that this has ended.
-pub(crate) fn start(ctx: &mut Context, write: JournalWrite) {
-    ctx.shared.workers.writes()[ctx.index].busy(ctx.now.moment);
-    let started = match &mut ctx.ring {
-        Some(ring) => ring.ring.start(write),
-        None => Err(write),
-    };
-    if let Err(write) = started {
-        write_on_thread(ctx, write);
+/// Has the worker's part written. `Command::RingReady` or `Command::Settle` says that this has ended.
+pub(crate) fn start(ctx: &mut Context) {
+    match &mut ctx.ring {
+        Some(ring) => {
+            let started = group_commits::start(&ctx.shared, &ctx.directory).map(|write| ring.ring.start(write));
+            if let Some(Err(write)) = started {
+                write_on_thread(ctx, write);
+            }
+        }
+        None if ctx.cohorts.is_empty() => group_commits::request_now(&ctx.shared, &ctx.directory),
+        None => group_commits::request(&ctx.shared, &ctx.directory),
     }
 }
 
 fn write_on_thread(ctx: &Context, write: JournalWrite) {
-    let (shared, index) = (Arc::clone(&ctx.shared), ctx.index);
-    ctx.directory.threads.journal.submit_required(move || {
-        let written = Box::new(DiskResult::GroupCommit(write.run()));
-        ended(&shared, index);
-        // The worker may have ended.
-        let _ = shared.workers.inboxes()[index].push(Command::Flushed(written));
-    });
+    let (shared, directory) = (Arc::clone(&ctx.shared), Arc::clone(&ctx.directory));
+    ctx.directory
+        .threads
+        .journal
+        .submit_required(move || group_commits::write(&shared, &directory, write));
 }
 
-/// Notes how long the write of a worker's journal took.
-fn ended(shared: &Shared, worker: usize) {
-    let write = &shared.workers.writes()[worker];
-    if let Some(begun) = write.busy_since() {
-        let now = shared.clock.moment();
-        let took = now.since(begun);
-        shared.metrics.flush_seconds.observe(took);
-        if let Some(directory) = shared
-            .directories
-            .iter()
-            .find(|directory| directory.workers.contains(&worker))
-        {
-            shared
-                .slow_log
-                .operation(Operation::JournalWrite, &directory.data.path, took);
-            if BackgroundPace::is_held_up(took) {
-                directory.threads.background_pace.lock().held_up(now);
-            }
-        }
-    }
-    write.idle();
-}
-
-/// The group commit that the ring has written since the last call.
-pub(crate) fn finished(ctx: &mut Context) -> Option<Spare> {
+/// The outcome of the group commit that the ring has written since the last call.
+pub(crate) fn finished(ctx: &mut Context) -> Option<Outcome> {
     match ctx.ring.as_mut()?.ring.finished()? {
-        Finished::Durable(spare) => Some(spare),
+        Finished::Durable(spare) => Some(group_commits::finish(&ctx.shared, &ctx.directory, Ok(spare)).pop()?.1),
         Finished::Unclear(write) => {
-            ctx.shared.workers.writes()[ctx.index].busy(ctx.now.moment);
+            ctx.directory.writes.journal_write.busy(ctx.now.moment);
             write_on_thread(ctx, write);
             None
         }
