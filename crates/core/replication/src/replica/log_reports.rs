@@ -25,9 +25,12 @@ impl Replica {
         let Some(view) = &self.view else { return };
         let Some(demand) = view.log_demand else { return };
         let is_working = self.fault.is_none() && self.damaged_from.is_none() && self.log.is_settled();
+        // Without any epoch, a log can be repaired only by following a leader, so no election should wait for it.
+        let is_unreadable = self.awaits_repair() && self.is_damaged() && self.log.last_epoch() == LeaderEpoch::NONE;
+        let may_report = is_working || (is_unreadable && demand == LogDemand::Now);
         let is_held_back =
             demand == LogDemand::IfCutOff && (self.log.flushing.is_some() || view.throttles.contains_key(&self.me));
-        if !is_working || is_held_back || view.broker_epoch(self.me) != Some(self.broker_epoch) {
+        if !may_report || is_held_back || view.broker_epoch(self.me) != Some(self.broker_epoch) {
             return;
         }
         let finding = match demand {
@@ -55,7 +58,7 @@ impl Replica {
             effects.push(Effect::ReportLog(LogReport {
                 leader_epoch: view.leader_epoch,
                 last_epoch: self.log.last_epoch(),
-                end: self.log.written,
+                end: if is_unreadable { Offset(0) } else { self.log.written },
                 is_overdue: reporting.overdue_at <= now,
                 finding,
             }));

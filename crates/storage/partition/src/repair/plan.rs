@@ -156,6 +156,10 @@ impl Situation {
     pub fn plan(&self, site: &mut impl Site, offsets: Range<Offset>, holes: &[Hole]) -> Plan {
         let mut sources: Vec<Source> = self.peers().chain([Source::Bucket]).collect();
         let mut plan = self.splice(site, offsets.clone(), holes, &sources);
+        // Peers cannot match their batches to a log without epochs, so their refusals prove nothing.
+        if plan.obstacle == Some(Obstacle::NoCopy) && self.history.epochs.is_empty() && !self.peers.is_empty() {
+            plan.obstruct(Obstacle::LostEnd);
+        }
         if plan.obstacle != Some(Obstacle::Compaction) {
             return plan;
         }
