@@ -26,8 +26,12 @@ const BLOCK_BYTES_MAX: usize = 2 * COPY_MAX;
 const EXCESS_FACTOR: usize = 4;
 /// No append waits below this size, because small batches have a low limit but may follow large ones.
 const EXCESS_BYTES_MIN: usize = 8 << 20;
-/// A reservation reaches beyond the segment's end by at most its size divided by this.
+/// A reservation reaches beyond the segment's end by its size divided by this.
 const RESERVATION_DIVISOR: u64 = 8;
+/// A young segment instead reserves this many appends of the current size, up to [`EXTENT_BYTES`]. Each reservation gets
+/// another place on the disk, so small ones would multiply the operations of a sync.
+const RESERVED_APPENDS: u64 = 16;
+const EXTENT_BYTES: u64 = 256 << 10;
 /// A large segment reserves at least this many bytes ahead, so that reservations are much rarer than writes.
 const RESERVATION_BYTES_MIN: u64 = 1 << 20;
 
@@ -139,6 +143,7 @@ impl Deferred {
         let may_defer = is_busy && size <= bytes_max && !queue.is_unsupported;
         let end = position + size as u64;
         queue.step = (end / RESERVATION_DIVISOR)
+            .max((RESERVED_APPENDS * size as u64).min(EXTENT_BYTES))
             .min((2 * bytes_max as u64).max(RESERVATION_BYTES_MIN))
             .min(allowance.segment_bytes.saturating_sub(end));
         let is_reserved = end <= queue.reserved;

@@ -224,7 +224,10 @@ impl FlushJob {
     /// As [`FlushJob::run`].
     pub fn write_back(mut self) -> Result<FlushJob, FlushError> {
         let syncing = self.shared.lock_syncs();
-        if self.shared.failure() != Some(Failure::Flush) && self.revision == self.shared.revision() {
+        if self.shared.failure() == Some(Failure::Flush) {
+            return Err(FlushError::Failed(Failure::Flush));
+        }
+        if self.revision == self.shared.revision() {
             let write = |FlushPart { files, .. }: &FlushPart| {
                 self.write_deferred(files)?;
                 let written = files

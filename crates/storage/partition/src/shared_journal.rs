@@ -95,6 +95,16 @@ impl SharedJournal {
         self.is_stuck(&state, now) || state.drain.as_mut().is_none_or(|drain| drain.admit(bytes))
     }
 
+    /// Notes that a background sync has sent a file to the device. A stuck drain stays so until it really advances.
+    pub fn keep_alive(&self, now: Moment) {
+        let mut state = self.state.lock();
+        if !self.is_stuck(&state, now)
+            && let Some(drain) = &mut state.drain
+        {
+            drain.keep_alive(now);
+        }
+    }
+
     /// Begins the next write, unless one is running.
     pub fn start(&self, now: Moment) -> Vec<JournalTask> {
         let (state, mut tasks) = (&mut *self.state.lock(), Vec::new());

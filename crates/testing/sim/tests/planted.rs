@@ -42,6 +42,8 @@ const fn seeds_for(bug: Bug) -> u64 {
         Bug::AcceptLateCopy | Bug::PromoteAtZeroLag => 4 * SEEDS,
         // Show only if consumers return to a leader that does not know that it is deposed.
         Bug::TrustDeposedShareLeader | Bug::DeliverWithoutLease => 2 * SEEDS,
+        // Shows only if the lost file is the first segment, and its broker restarts before the repair.
+        Bug::TakeAbsenceForDeletion => 4 * SEEDS,
         _ => SEEDS,
     }
 }
@@ -100,21 +102,21 @@ const NEED_DISKS: [Bug; 2] = [Bug::SwitchToUnsyncedCopy, Bug::ResumeUnansweredSw
 /// The first seeds that catch the rare bugs, from the table that this test prints. The search begins there and wraps
 /// around, so an outdated entry only costs time.
 const LATE_SEEDS: [(Bug, u64); 15] = [
-    (Bug::TakeAbsenceForDeletion, 62),
+    (Bug::TakeAbsenceForDeletion, 102),
     (Bug::TrustAbortIndex, 31),
     (Bug::OrderPointsByTime, 41),
     (Bug::LeadOnAfterFailedAppend, 246),
     (Bug::TrustEmptyDirectory, 38),
-    (Bug::TrustOldSnapshot, 15),
-    (Bug::TrustPageCache, 53),
-    (Bug::AcceptLateCopy, 33),
-    (Bug::PromoteAtZeroLag, 136),
+    (Bug::TrustOldSnapshot, 20),
+    (Bug::TrustPageCache, 66),
+    (Bug::AcceptLateCopy, 34),
+    (Bug::PromoteAtZeroLag, 141),
     (Bug::LeadAgainstTier, 40),
     (Bug::FinishBelowMinimum, 27),
     (Bug::KeepRemovedEligible, 22),
     (Bug::TrustDeposedShareLeader, 176),
-    (Bug::DeliverWithoutLease, 129),
-    (Bug::TrustSourceLog, 52),
+    (Bug::DeliverWithoutLease, 145),
+    (Bug::TrustSourceLog, 57),
 ];
 /// Only the lives of several clusters expose these bugs.
 const LIVES: [Bug; 5] = [

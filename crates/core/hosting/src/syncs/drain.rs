@@ -1,7 +1,8 @@
 //! Paces writers while the segments take over the batches of the journal's older half.
 //!
-//! The newer half must not fill up before that *drain* ends. Writers get a quarter of its room at once, and more with
-//! each synced log, so an overloaded disk slows them evenly. The last eighth is for batches that need no admission.
+//! The newer half must not fill up before that *drain* ends. Writers get a quarter of its room at once, and each synced
+//! log adds its share of the rest, so an overloaded disk slows them evenly.
+//! The last eighth is for batches that need no admission.
 
 use std::time::Duration;
 
@@ -20,9 +21,9 @@ pub struct Occupancy {
 pub struct Drain {
     first: Occupancy,
     logs: usize,
-    /// The admitted bytes, or the written ones if they are more.
-    used: u64,
-    advanced_at: Moment,
+    /// The bytes that writers may still send. The last admitted writer may leave a debt.
+    credit: i64,
+    active_at: Moment,
 }
 
 impl Drain {
@@ -31,36 +32,41 @@ impl Drain {
         (first.logs > 0).then_some(Drain {
             first,
             logs: first.logs,
-            used: 0,
-            advanced_at: now,
+            credit: first.room as i64 / 4,
+            active_at: now,
         })
     }
 
     /// `None` once the older half is free.
-    pub fn updated(self, now: Moment, occupancy: Occupancy) -> Option<Drain> {
-        (occupancy.logs > 0).then_some(Drain {
-            logs: occupancy.logs,
-            used: self.used.max(self.first.room.saturating_sub(occupancy.room)),
-            advanced_at: if occupancy.logs < self.logs {
-                now
-            } else {
-                self.advanced_at
-            },
-            ..self
-        })
+    pub fn updated(mut self, now: Moment, occupancy: Occupancy) -> Option<Drain> {
+        let eighth = self.first.room as i64 / 8;
+        let usable = occupancy.room as i64 - eighth;
+        if occupancy.logs < self.logs {
+            // Even a full journal admits a trickle, which syncs its segments.
+            let trickle = (eighth / self.first.logs as i64).max(1);
+            let share = (usable - self.credit.max(0)) / self.logs as i64;
+            self.credit += share.max(trickle) * (self.logs - occupancy.logs) as i64;
+            (self.logs, self.active_at) = (occupancy.logs, now);
+        }
+        self.credit = self.credit.min(usable.max(1));
+        (self.logs > 0).then_some(self)
     }
 
-    /// The time since a log last left the older half.
+    /// Notes that the disk works on background syncs, although none has ended yet.
+    pub fn keep_alive(&mut self, now: Moment) {
+        self.active_at = now;
+    }
+
+    /// The time since the last progress.
     pub fn standstill(&self, now: Moment) -> Duration {
-        now.since(self.advanced_at)
+        now.since(self.active_at)
     }
 
-    /// Whether a writer may go on. The last admitted writer may exceed the allowance.
+    /// Whether a writer may go on.
     pub fn admit(&mut self, bytes: usize) -> bool {
-        let (eighth, synced) = (self.first.room / 8, self.first.logs.saturating_sub(self.logs));
-        let is_admitted = self.used < 2 * eighth + 5 * eighth * synced as u64 / self.first.logs as u64;
+        let is_admitted = self.credit > 0;
         if is_admitted {
-            self.used += bytes as u64;
+            self.credit -= bytes as i64;
         }
         is_admitted
     }
@@ -75,19 +81,21 @@ mod tests {
     }
 
     #[test]
-    fn each_synced_log_admits_the_same_bytes() {
+    fn each_synced_log_admits_its_share_of_the_room() {
         let at = |logs, room| Occupancy { logs, room };
         assert!(Drain::begin(Moment(0), at(0, 800)).is_none());
         let mut drain = Drain::begin(Moment(0), at(10, 800)).unwrap();
         assert_eq!(admitted(&mut drain), 200);
-        for logs in [9, 8] {
-            drain = drain.updated(Moment(5), at(logs, 800)).unwrap();
+        for (logs, room) in [(9, 600), (8, 550)] {
+            drain = drain.updated(Moment(5), at(logs, room)).unwrap();
             assert_eq!(admitted(&mut drain), 50);
         }
-        drain = drain.updated(Moment(7), at(8, 470)).unwrap();
+        drain = drain.updated(Moment(7), at(8, 420)).unwrap();
         assert_eq!(drain.standstill(Moment(9)), Duration::from_micros(4));
-        drain = drain.updated(Moment(9), at(7, 470)).unwrap();
-        assert_eq!(admitted(&mut drain), 20, "30 bytes were written without admission");
-        assert!(drain.updated(Moment(9), at(0, 470)).is_none());
+        drain = drain.updated(Moment(9), at(7, 420)).unwrap();
+        assert_eq!(admitted(&mut drain), 40, "80 bytes were written without admission");
+        drain = drain.updated(Moment(9), at(6, 0)).unwrap();
+        assert_eq!(admitted(&mut drain), 1);
+        assert!(drain.updated(Moment(9), at(0, 420)).is_none());
     }
 }

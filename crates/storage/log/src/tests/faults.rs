@@ -172,6 +172,20 @@ fn a_failed_flush_is_never_tried_again() {
 }
 
 #[test]
+fn a_failed_writeback_fails_the_log_although_the_next_sync_would_succeed() {
+    let disk = SimDisk::new();
+    let (mut log, _) = open(&disk);
+    append_some(&mut log, 1, 1, 230);
+    let earlier = log.start_flush().unwrap().write_back().unwrap();
+    disk.inject(Fault::next(Operation::SyncData, ".log", Effect::Io));
+    assert!(matches!(
+        log.start_flush().unwrap().write_back(),
+        Err(FlushError::Disk(_))
+    ));
+    assert!(matches!(earlier.run(), Err(FlushError::Failed(Failure::Flush))));
+}
+
+#[test]
 fn a_read_that_fails_once_is_no_damage() {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk);

@@ -50,7 +50,7 @@ pub(crate) fn start_syncs(shared: &Arc<Shared>, directory: &Arc<Directory>) {
         let (shared, here) = (Arc::clone(shared), Arc::clone(directory));
         directory.threads.syncs.submit_required(move || {
             let begun = Instant::now();
-            sync_group(&shared, group);
+            sync_group(&shared, &here, group);
             here.writes.sync_groups.lock().ended(begun.elapsed());
             start_syncs(&shared, &here);
         });
@@ -58,12 +58,18 @@ pub(crate) fn start_syncs(shared: &Arc<Shared>, directory: &Arc<Directory>) {
 }
 
 /// The files go to the device one by one, so that a write of the journal never waits behind a whole group.
-fn sync_group(shared: &Shared, group: Vec<BackgroundSync>) {
+fn sync_group(shared: &Shared, directory: &Directory, group: Vec<BackgroundSync>) {
     let is_alone = group.len() == 1;
-    let write_back = |BackgroundSync { worker, partition, job }| {
-        (worker, partition, if is_alone { Ok(job) } else { job.write_back() })
-    };
-    let written: Vec<_> = group.into_iter().map(write_back).collect();
+    let mut written = Vec::with_capacity(group.len());
+    for BackgroundSync { worker, partition, job } in group {
+        let keep_alive = |_: &FlushJob| directory.writes.journal.keep_alive(shared.clock.moment());
+        let job = if is_alone {
+            Ok(job)
+        } else {
+            job.write_back().inspect(keep_alive)
+        };
+        written.push((worker, partition, job));
+    }
     for (worker, partition, job) in written {
         let result = DiskResult::Sync(partition, job.and_then(FlushJob::run));
         shared.workers.push(worker, Command::Flushed(Box::new(result)), None);
