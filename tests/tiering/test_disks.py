@@ -261,6 +261,7 @@ def test_a_journal_on_its_own_volume_must_be_the_current_one_after_a_crash(start
     (journal,) = volume.iterdir()
     foreign = journal.read_bytes()
     cluster.stop(1)
+    assert not mark.exists()
     journal.unlink()
     cluster.start(1)
     until("the journal is created anew", lambda: node.metric("klamm_broker_journals_total"))

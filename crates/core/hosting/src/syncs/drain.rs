@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use klamm_types::Moment;
 
+/// Running syncs excuse a drain for at most this long, because they may keep failing, or belong to other logs.
+const KEEP_ALIVE_MAX: Duration = Duration::from_secs(3);
+
 /// The state of a journal, as far as a drain depends on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Occupancy {
@@ -23,6 +26,7 @@ pub struct Drain {
     logs: usize,
     /// The bytes that writers may still send. The last admitted writer may leave a debt.
     credit: i64,
+    advanced_at: Moment,
     active_at: Moment,
 }
 
@@ -33,6 +37,7 @@ impl Drain {
             first,
             logs: first.logs,
             credit: first.room as i64 / 4,
+            advanced_at: now,
             active_at: now,
         })
     }
@@ -46,7 +51,7 @@ impl Drain {
             let trickle = (eighth / self.first.logs as i64).max(1);
             let share = (usable - self.credit.max(0)) / self.logs as i64;
             self.credit += share.max(trickle) * (self.logs - occupancy.logs) as i64;
-            (self.logs, self.active_at) = (occupancy.logs, now);
+            (self.logs, self.advanced_at, self.active_at) = (occupancy.logs, now, now);
         }
         self.credit = self.credit.min(usable.max(1));
         (self.logs > 0).then_some(self)
@@ -54,7 +59,7 @@ impl Drain {
 
     /// Notes that the disk works on background syncs, although none has ended yet.
     pub fn keep_alive(&mut self, now: Moment) {
-        self.active_at = now;
+        self.active_at = now.min(self.advanced_at + KEEP_ALIVE_MAX);
     }
 
     /// The time since the last progress.
@@ -96,6 +101,9 @@ mod tests {
         assert_eq!(admitted(&mut drain), 40, "80 bytes were written without admission");
         drain = drain.updated(Moment(9), at(6, 0)).unwrap();
         assert_eq!(admitted(&mut drain), 1);
-        assert!(drain.updated(Moment(9), at(0, 420)).is_none());
+        let late = Moment(9) + 2 * KEEP_ALIVE_MAX;
+        drain.keep_alive(late);
+        assert_eq!(drain.standstill(late), KEEP_ALIVE_MAX);
+        assert!(drain.updated(late, at(0, 420)).is_none());
     }
 }

@@ -12,6 +12,7 @@ use super::state::command::{Command, applying_for_thread};
 use super::state::directory::Directory;
 use super::state::shared::Shared;
 use super::worker::retiring;
+use super::write::external_journal;
 
 /// How often a wait for a disk checks whether the disk has failed.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -101,6 +102,13 @@ fn close(shared: &Shared, directory: &Directory) {
     if let Err(error) = directory.data.checkpoints.write() {
         tracing::error!(error = chain(&error), "writing the checkpoints failed");
         directory.stopped_unclean();
+    }
+    // The journal's volume may now be replaced, even if the next start is interrupted.
+    if shared.config.journal_dir.is_some()
+        && !directory.unclean.load(Ordering::Relaxed)
+        && let Err(error) = external_journal::unmark(&directory.data)
+    {
+        tracing::warn!(error = chain(&error), "removing the mark of the journal failed");
     }
     directory.is_closed.store(true, Ordering::Relaxed);
 }

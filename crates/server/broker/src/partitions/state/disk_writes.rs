@@ -29,6 +29,8 @@ pub(crate) struct DiskWrites {
     saturation: Mutex<Saturation>,
     /// Writers are admitted in the order of their arrival.
     turn: tokio::sync::Mutex<()>,
+    /// Only one producer at a time queues for `turn`, so that many producers cannot make a follower lag.
+    producer_turn: tokio::sync::Mutex<()>,
     may_have_room: Notify,
 }
 
@@ -41,6 +43,7 @@ impl DiskWrites {
             sync_groups: Mutex::new(SyncGroups::new(sync_threads)),
             saturation: Mutex::default(),
             turn: Default::default(),
+            producer_turn: Default::default(),
             may_have_room: Notify::new(),
         }
     }
@@ -55,6 +58,11 @@ impl DiskWrites {
         }
         let now = clock.moment();
         self.waited(now, now.since(began));
+    }
+
+    pub async fn admit_produced(&self, clock: &Clock, bytes: usize) {
+        let _turn = self.producer_turn.lock().await;
+        self.admit(clock, bytes).await;
     }
 
     pub fn drained(&self) {

@@ -139,7 +139,7 @@ impl Shared {
     pub(crate) async fn pace(&self, partition: TopicPartition, bytes: usize) {
         if let Some(directory) = self.pacing_directory(partition, bytes) {
             // The box keeps the caller's future small.
-            Box::pin(directory.writes.admit(&self.clock, bytes)).await;
+            Box::pin(directory.writes.admit_produced(&self.clock, bytes)).await;
         }
     }
 

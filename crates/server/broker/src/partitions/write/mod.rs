@@ -2,7 +2,7 @@
 
 pub(crate) mod append;
 pub(crate) mod deletions;
-mod external_journal;
+pub(crate) mod external_journal;
 pub(crate) mod flush;
 pub(crate) mod group_commits;
 mod journal_marks;
