@@ -59,7 +59,7 @@ pub(crate) fn write_incomplete(file: &dyn DiskFile) -> io::Result<()> {
 pub(crate) fn recover(
     segments: &[Segment],
     scanned: &[Scanned],
-    found: &[Offset],
+    (found, are_doubtful): (&[Offset], bool),
     list: Option<&SegmentList>,
     shared: &Shared,
 ) -> Result<(AbortedIndex, Option<Offset>), DiskError> {
@@ -82,7 +82,7 @@ pub(crate) fn recover(
             .and_then(|list| list.entry_of(segment))
             .filter(|_| !is_planted(Bug::TrustAbortIndex));
         let entries = if is_found {
-            load(segment)?
+            load(segment)?.filter(|_| !are_doubtful)
         } else {
             Some(Entries::default())
         };

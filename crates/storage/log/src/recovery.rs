@@ -347,7 +347,7 @@ impl Opening {
         let (aborted, aborted_from) = aborted::recover(
             &self.segments,
             &self.scanned,
-            &found.aborted,
+            (&found.aborted, found.has_damaged_list),
             self.list.as_ref(),
             &self.shared,
         )?;

@@ -100,7 +100,7 @@ struct Arguments {
     /// Turn old copies of disks and folders on or off. By default, about one seed in twenty has them.
     #[arg(long, value_enum)]
     old_copies: Option<Switch>,
-    /// Turn several data threads and journals per broker on or off. By default, one seed in three has them.
+    /// Turn several data threads per broker on or off. By default, one seed in three has them.
     #[arg(long, value_enum)]
     data_threads: Option<Switch>,
     /// Run only this seed, and print its whole timeline.

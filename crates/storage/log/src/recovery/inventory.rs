@@ -20,6 +20,8 @@ pub(super) struct Inventory {
     pub bases: Vec<Offset>,
     /// The segments with a transaction index.
     pub aborted: Vec<Offset>,
+    /// The segment list exists, but cannot vouch for those indexes.
+    pub has_damaged_list: bool,
     pub snapshots: Vec<Offset>,
     has_compacted_offset: bool,
     has_recopy_offset: bool,
@@ -84,6 +86,7 @@ impl Opening {
         Ok(Inventory {
             bases,
             aborted,
+            has_damaged_list: has(segment_list::FILE) && self.list.is_none(),
             snapshots,
             has_compacted_offset: has(progress::FILE),
             has_recopy_offset: has(recopy::FILE),
