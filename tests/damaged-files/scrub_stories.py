@@ -147,6 +147,7 @@ def repair_from_backup(fleet: Fleet) -> None:
     with fleet.frozen(1):
         bucket.rename(aside)
         bucket.mkdir()
+    fleet.wait("the node writes into the empty mount point", lambda: any(bucket.glob("*/probes/heartbeat")))
     rot(fleet, 1, PLAIN, int(segment(fleet, 1, PLAIN).stem))
     assert fleet.command("scrub run").returncode, "the scrub passes although no copy is reachable"
     assert fleet.command(GIVE_UP).returncode, "give-up passes while the bucket is unmounted"

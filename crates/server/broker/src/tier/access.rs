@@ -37,6 +37,7 @@ pub(super) struct Access {
 #[derive(Default)]
 struct Found {
     verified: Option<Uuid>,
+    has_lost_claim: bool,
     failure: Option<(Instant, String)>,
 }
 
@@ -146,6 +147,12 @@ impl Tier {
         }
     }
 
+    /// Whether this broker has had to store the claim again. The evidence for that may have been its own heartbeat in an
+    /// empty mount point.
+    pub fn has_lost_claim(&self) -> bool {
+        self.0.access.found.lock().has_lost_claim
+    }
+
     async fn check(&self) -> Result<Uuid, TierError> {
         let outcome = self.verify().await;
         let mut found = self.0.access.found.lock();
@@ -183,6 +190,7 @@ impl Tier {
                 claim,
                 "the bucket has lost the cluster's claim; storing it again. Check the lifecycle rules"
             );
+            self.0.access.found.lock().has_lost_claim = true;
             bucket.put(&claim, vec![generation.id.to_string().into()]).await?;
         }
         // Every broker would write the same bytes.

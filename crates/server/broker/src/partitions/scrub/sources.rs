@@ -93,8 +93,9 @@ impl Sources<'_> {
     /// A bucket that is wrong or not mounted has no copy either.
     fn confirm_absence(&self) -> Option<Copied> {
         let tier = self.place.shared.tier.clone()?;
-        let is_other = self.run(async move { tier.is_other_bucket().await })?.ok()?;
-        (!is_other).then_some(Copied::Absent)
+        let is_doubtful =
+            self.run(async move { tier.is_other_bucket().await.unwrap_or(true) || tier.has_lost_claim() })?;
+        (!is_doubtful).then_some(Copied::Absent)
     }
 
     fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
