@@ -1,6 +1,6 @@
 //! Splits a table that all connections use into shards, so that data threads rarely wait for the same lock.
 //!
-//! Limits stay those of the whole table, because each shard learns what the others use. Shards that grow at the same
+//! Limits apply to the whole table, because each shard learns the other shards' usage. Shards that grow at the same
 //! moment may each exceed a limit by one request.
 
 use std::hash::{BuildHasher as _, Hash, RandomState};

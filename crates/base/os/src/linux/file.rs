@@ -64,7 +64,7 @@ pub fn write_durably(file: &File, bytes: &[u8], position: u64) -> io::Result<usi
 /// Writes the file's dirty pages and waits for them, without a commit of the file system. A later sync does not report
 /// the errors of this call again.
 pub fn write_back(file: &File) -> io::Result<()> {
-    // Only on local file systems is it certain that the errors below do not come from the writeback.
+    // On a network or FUSE file system, the errors that are ignored below could be failed writes.
     if !keeps_write_errors(file) {
         return Ok(());
     }

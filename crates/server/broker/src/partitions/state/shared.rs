@@ -143,7 +143,7 @@ impl Shared {
         }
     }
 
-    /// Like [`Shared::pace`], for a leader's message. It queues once per disk, so that a follower keeps up with its leader.
+    /// Like [`Shared::pace`], for a leader's message, which queues only once per disk so that the follower keeps up.
     async fn pace_replicated(&self, events: &[(TopicPartition, Event)]) {
         let mut by_directory: BTreeMap<usize, usize> = BTreeMap::new();
         for (partition, event) in events {

@@ -1,7 +1,7 @@
 //! Ties a journal on another volume to its data directory.
 //!
 //! A mark in the data directory has the journal's path and stamp, so it outlives an unmounted or replaced volume. Recovery
-//! reads such a journal only if the mark names it. Version 0.1.4 takes the mark for that of a missing journal, and so
+//! reads only the external journal that the mark names. Version 0.1.4 sees a mark without its journal, and so
 //! refuses to start after a crash.
 
 use std::path::{Path, PathBuf};
