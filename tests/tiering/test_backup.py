@@ -327,6 +327,8 @@ def test_requests_grow_with_brokers_and_not_with_partitions(start, store):
     puts = store.proxy.seen("PUT", "/cluster/")[before:]
     print(f"{len(puts) / rounds} PUTs and {sum(put.size for put in puts) // rounds} bytes per point")
     assert len(puts) < 20 * rounds
+    # The default rate allows only 160 of these small objects a second.
+    cluster.run("config alter --cluster klamm.backup.verify.bytes.per.second=0")
     cluster.run("backup verify")
 
 
