@@ -175,6 +175,15 @@ groups:
           description: Every acknowledgement waits for a flush on each in-sync replica.
           action: If the problem continues, replace the disk.
           runbook: docs/guide/disks.md#when-a-disk-fails
+      - alert: KlammDiskSaturated
+        expr: klamm_broker_disk_saturation >= 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A disk of {{ $labels.instance }} is saturated"
+          description: Writes queue for the disk during more than half of the time, so producers are slowed down.
+          action: Give the disk more bandwidth and IOPS, put the journal on its own volume, or add brokers.
+          runbook: docs/guide/install.md#disk-bandwidth-and-iops
       - alert: KlammDiskStalled
         expr: klamm_broker_oldest_flush_seconds > 5
         labels: {severity: critical}

@@ -210,6 +210,21 @@ tests:
               description: Every acknowledgement waits for a flush on each in-sync replica.
               action: If the problem continues, replace the disk.
               runbook: docs/guide/disks.md#when-a-disk-fails
+  - name: lasting saturation counts, a burst does not
+    interval: 1m
+    input_series:
+      - {series: 'klamm_broker_disk_saturation{instance="a"}', values: '0.9x20'}
+      - {series: 'klamm_broker_disk_saturation{instance="b"}', values: '0.1x10 0.9x9'}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: KlammDiskSaturated
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: A disk of a is saturated
+              description: Writes queue for the disk during more than half of the time, so producers are slowed down.
+              action: Give the disk more bandwidth and IOPS, put the journal on its own volume, or add brokers.
+              runbook: docs/guide/install.md#disk-bandwidth-and-iops
   - name: a flush that hangs
     interval: 5s
     input_series:

@@ -91,6 +91,7 @@ fn to_json(broker: NodeId, disk: &Disk, siblings: &[Disk]) -> Value {
         "broker": broker.0, "path": disk.path, "state": state(disk), "cordoned": disk.cordoned,
         "failure": disk.failure.as_ref().map(|failure| &failure.reason),
         "total_bytes": disk.total_bytes, "free_bytes": disk.usable_bytes, "bytes": disk.bytes(),
+        "saturation_percent": disk.saturation_percent,
         "replicas": replicas.collect::<Vec<_>>(), "arriving": arriving.collect::<Vec<_>>(),
     })
 }

@@ -123,6 +123,11 @@ impl DiskReplica {
 }
 
 impl Disk {
+    /// Whether writes have queued for the disk during at least half of the last minute.
+    pub fn is_saturated(&self) -> bool {
+        self.saturation_percent >= 50
+    }
+
     /// The total and the usable bytes of one broker's working directories. A file system counts once. `None` if no
     /// directory reports them.
     pub fn space_of(disks: &[Disk]) -> Option<(u64, u64)> {

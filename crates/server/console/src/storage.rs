@@ -55,6 +55,7 @@ fn disk_summary(broker: &ClusterBroker, disk: &Disk) -> Value {
         "path": disk.path,
         "failure": disk.failure.as_ref().map(|failure| &failure.reason),
         "cordoned": disk.cordoned,
+        "saturated": disk.is_saturated(),
         "disk": disk.total_bytes.zip(disk.usable_bytes).map(crate::cluster::disk_row),
         "replicas": disk.replicas.len(),
         "arriving": disk.future_replicas.len(),

@@ -11,8 +11,6 @@ use crate::units::{self, size};
 
 /// How many of the largest topics are listed when a disk is nearly full.
 const NAMED_MAX: usize = 5;
-/// A disk is saturated if writes queue for it during this share of the time.
-const SATURATED_PERCENT: u8 = 50;
 
 /// Free space below which a broker warns (`low`) or refuses producers (`full`): the broker's settings, or Klamm's
 /// defaults.
@@ -99,7 +97,8 @@ fn saturation(subject: &str, disk: &Disk) -> Option<Finding> {
     let text = format!("{path} is saturated: writes have queued for its disk during {percent} % of the last minute");
     let advice = "give the disk more bandwidth and IOPS, put the journal on its own volume (journal_dir), raise the \
                   producers' batch.size and linger.ms, or add brokers";
-    (*percent >= SATURATED_PERCENT).then(|| Finding::wrong(Level::Warning, subject, text, advice))
+    disk.is_saturated()
+        .then(|| Finding::wrong(Level::Warning, subject, text, advice))
 }
 
 async fn thresholds(admin: &Admin, broker: NodeId) -> Thresholds {

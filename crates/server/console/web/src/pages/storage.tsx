@@ -40,6 +40,7 @@ interface Directory {
   path: string;
   failure: string | null;
   cordoned: boolean;
+  saturated: boolean;
   disk: Broker["disk"];
   replicas: number;
   arriving: number;
@@ -55,7 +56,7 @@ const DISK_COLUMNS: Column<Directory>[] = [
     cell: (row) => (
       <>
         <code>{row.path}</code> {row.failure !== null && <Badge tone="bad">offline</Badge>} {row.cordoned && <Badge tone="warning">cordoned</Badge>}{" "}
-        {row.arriving > 0 && <Badge tone="plain">{count(row.arriving)} arriving</Badge>}
+        {row.saturated && <Badge tone="warning">saturated</Badge>} {row.arriving > 0 && <Badge tone="plain">{count(row.arriving)} arriving</Badge>}
       </>
     ),
   },
