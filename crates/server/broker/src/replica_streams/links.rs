@@ -21,6 +21,7 @@ use super::StreamHost;
 use super::convert::{SubscriptionKey, to_unsubscription, topic_bytes};
 use super::dial::{self, LinkError};
 use super::outbox::{Outbox, ToLeader};
+use super::wakeups::Wakeups;
 use crate::data_threads::DataThreads;
 
 /// The pause before connecting to a broker again grows from this …
@@ -127,8 +128,9 @@ impl LeaderLink {
         self.in_sync.put(|queue| queue.push_unsubscription(partition, message));
     }
 
-    pub fn acknowledge(&self, partition: TopicPartition, message: Acknowledgement) {
-        self.in_sync.put(|queue| queue.push_acknowledgement(partition, message));
+    pub fn acknowledge(&self, partition: TopicPartition, message: Acknowledgement, wakeups: &mut Wakeups) {
+        self.in_sync
+            .stage(wakeups, |queue| queue.push_acknowledgement(partition, message));
     }
 
     /// Closes both streams. The first caller gets the lost subscriptions.

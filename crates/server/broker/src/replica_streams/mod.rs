@@ -4,6 +4,7 @@
 //! * `outbox`: messages waiting to be sent, on either side. * `parts`: batches too large for one message.
 //! * `answer_parts`: producer state too large for one message. * `queued`: the bytes that a leader has not sent yet.
 //! * `convert`: converts between messages and the core's types. * `framing`: gRPC's framing, without copies.
+//! * `wakeups`: the streams for which a worker has new messages.
 
 pub(crate) mod answer_parts;
 pub(crate) mod convert;
@@ -15,6 +16,7 @@ pub(crate) mod outbox;
 mod parts;
 pub(crate) mod queued;
 mod service;
+pub(crate) mod wakeups;
 
 use std::future::Future;
 use std::sync::Arc;

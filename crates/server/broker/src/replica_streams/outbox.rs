@@ -24,6 +24,7 @@ use tokio::sync::Notify;
 
 use super::parts::{self, Splitter};
 use super::queued::QueuedBytes;
+use super::wakeups::Wakeups;
 
 /// If a stream has sent nothing for this long, it sends a heartbeat.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
@@ -42,17 +43,22 @@ pub trait Queue {
 
     /// The next message, or the time at which to ask again.
     fn next(&mut self, now: Instant) -> Result<Self::Message, Instant>;
+
+    /// Whether the queued messages can wait until the time that [`Queue::next`] has returned.
+    fn can_wait(&self) -> bool {
+        false
+    }
 }
 
 /// A queue shared between the workers that fill it and the stream that empties it.
 pub struct Outbox<Q> {
     state: Mutex<State<Q>>,
-    changed: Notify,
+    changed: Arc<Notify>,
 }
 
 struct State<Q> {
     queue: Q,
-    /// The stream is waiting and has not been woken yet.
+    /// The stream has found no message at its last look.
     asleep: bool,
     closed: bool,
 }
@@ -65,21 +71,24 @@ impl<Q: Queue> Outbox<Q> {
                 asleep: false,
                 closed: false,
             }),
-            changed: Notify::new(),
+            changed: Arc::default(),
         }
     }
 
     /// Changes the queue and wakes the stream.
     pub fn put(&self, change: impl FnOnce(&mut Q)) {
+        self.stage(&mut Wakeups::default(), change);
+    }
+
+    /// Changes the queue, and leaves it to `wakeups` to wake the stream.
+    pub fn stage(&self, wakeups: &mut Wakeups, change: impl FnOnce(&mut Q)) {
         let mut state = self.state.lock();
         if state.closed {
             return;
         }
         change(&mut state.queue);
-        let wake = std::mem::take(&mut state.asleep);
-        drop(state);
-        if wake {
-            self.changed.notify_one();
+        if state.asleep && !state.queue.can_wait() {
+            wakeups.add(&self.changed);
         }
     }
 
@@ -112,12 +121,11 @@ impl<Q: Queue> Outbox<Q> {
                 if state.closed {
                     return None;
                 }
-                match state.queue.next(Instant::now()) {
+                let next = state.queue.next(Instant::now());
+                state.asleep = next.is_err();
+                match next {
                     Ok(message) => return Some(message),
-                    Err(again) => {
-                        state.asleep = true;
-                        again
-                    }
+                    Err(again) => again,
                 }
             };
             tokio::select! {
@@ -140,6 +148,8 @@ pub struct ToFollower {
     high_watermarks: HashMap<TopicPartition, HighWatermarkUpdate>,
     /// When the oldest of them has waited long enough; `None` until the stream has looked at it.
     high_watermarks_due: Option<Instant>,
+    /// Since the stream's last look, the queue has got a message that must not wait until then.
+    has_urgent_news: bool,
     last_sent: Instant,
 }
 
@@ -154,12 +164,14 @@ impl ToFollower {
             queued: Arc::default(),
             high_watermarks: HashMap::default(),
             high_watermarks_due: None,
+            has_urgent_news: false,
             last_sent: Instant::now(),
         }
     }
 
     pub fn push_batches(&mut self, partition: TopicPartition, batches: PartitionBatches) {
         self.queued.add(parts::size(&batches));
+        self.has_urgent_news = true;
         // The batches carry the newest high watermark themselves.
         self.high_watermarks.remove(&partition);
         let splitter = self
@@ -209,12 +221,14 @@ impl ToFollower {
     /// Sends the queued high watermarks without waiting for batches.
     pub fn expedite_high_watermarks(&mut self) {
         self.high_watermarks_due = Some(self.last_sent);
+        self.has_urgent_news = true;
     }
 
     pub fn push_answer(&mut self, partition: TopicPartition, answer: SubscriptionAnswer) {
         // A high watermark that was not sent yet belongs to an older subscription.
         self.high_watermarks.remove(&partition);
         self.answers.push_back(answer);
+        self.has_urgent_news = true;
     }
 }
 
@@ -223,6 +237,7 @@ impl Queue for ToFollower {
 
     fn next(&mut self, now: Instant) -> Result<LeaderMessage, Instant> {
         use leader_message::Message;
+        self.has_urgent_news = false;
         self.high_watermarks_due = if self.high_watermarks.is_empty() {
             None
         } else {
@@ -250,6 +265,10 @@ impl Queue for ToFollower {
         };
         self.last_sent = now;
         Ok(LeaderMessage { message: Some(message) })
+    }
+
+    fn can_wait(&self) -> bool {
+        !self.has_urgent_news && self.high_watermarks_due.is_some()
     }
 }
 
@@ -366,133 +385,4 @@ fn next_part<T>(queue: &mut VecDeque<T>, size: impl Fn(&T) -> usize) -> Vec<T> {
 }
 
 #[cfg(test)]
-mod tests {
-    use klamm_proto::replica::v1::{OutOfRange, subscription_answer};
-    use klamm_types::TopicId;
-
-    use super::*;
-    use crate::api::topic_partition;
-
-    fn partition(number: i32) -> TopicPartition {
-        topic_partition(TopicId::from_u128(1), number)
-    }
-
-    fn next(queue: &mut ToFollower, now: Instant) -> Result<leader_message::Message, Instant> {
-        queue
-            .next(now)
-            .map(|message| message.message.expect("every message has content"))
-    }
-
-    fn batches(size: usize) -> PartitionBatches {
-        PartitionBatches {
-            records: vec![vec![0; size].into()],
-            ..PartitionBatches::default()
-        }
-    }
-
-    fn high_watermark(value: i64) -> HighWatermarkUpdate {
-        HighWatermarkUpdate {
-            high_watermark: value,
-            ..HighWatermarkUpdate::default()
-        }
-    }
-
-    #[test]
-    fn answers_come_before_batches_and_messages_are_bounded() {
-        use leader_message::Message;
-        let now = Instant::now();
-        let mut queue = ToFollower::new(Opened { node_id: 3 });
-        for _ in 0..3 {
-            queue.push_batches(partition(0), batches(MESSAGE_BYTES / 2));
-        }
-        queue.push_batches(partition(0), batches(MESSAGE_BYTES * 2));
-        queue.push_answer(partition(0), SubscriptionAnswer::default());
-        assert_eq!(next(&mut queue, now), Ok(Message::Opened(Opened { node_id: 3 })));
-        assert!(matches!(next(&mut queue, now), Ok(Message::Answers(_))));
-        let large = SubscriptionAnswer {
-            answer: Some(subscription_answer::Answer::OutOfRange(OutOfRange {
-                log_start_offset: 5,
-                is_recopy: false,
-                producers: vec![0; MESSAGE_BYTES / 3].into(),
-            })),
-            ..SubscriptionAnswer::default()
-        };
-        for _ in 0..3 {
-            queue.push_answer(partition(0), large.clone());
-        }
-        for expected in [2, 1] {
-            let Ok(Message::Answers(message)) = next(&mut queue, now) else {
-                panic!("answers are left");
-            };
-            assert_eq!(message.answers.len(), expected);
-        }
-        for expected in [2, 1, 1] {
-            let Ok(Message::Batches(message)) = next(&mut queue, now) else {
-                panic!("batches are left");
-            };
-            assert_eq!(message.partitions.len(), expected);
-        }
-        assert!(next(&mut queue, now).is_err());
-    }
-
-    #[test]
-    fn high_watermarks_wait_for_batches_but_not_long() {
-        use leader_message::Message;
-        let watermarks = |updates| Ok(Message::HighWatermarks(HighWatermarks { updates }));
-        let mut queue = ToFollower::new(Opened::default());
-        let now = Instant::now();
-        assert!(next(&mut queue, now).is_ok());
-        let due = now + HIGH_WATERMARK_WAIT_MAX;
-        queue.push_high_watermark(partition(0), high_watermark(2));
-        assert_eq!(next(&mut queue, now), Err(due));
-        // Later ones replace earlier ones. Batches can pass them, and carry their own.
-        queue.push_high_watermark(partition(0), high_watermark(3));
-        queue.push_high_watermark(partition(1), high_watermark(9));
-        queue.push_batches(partition(1), batches(10));
-        assert!(matches!(next(&mut queue, now), Ok(Message::Batches(_))));
-        queue.push_batches(partition(5), batches(10));
-        assert_eq!(next(&mut queue, due), watermarks(vec![high_watermark(3)]));
-        assert!(matches!(next(&mut queue, due), Ok(Message::Batches(_))));
-        queue.push_high_watermark(partition(0), high_watermark(4));
-        assert_eq!(next(&mut queue, due), Err(due + HIGH_WATERMARK_WAIT_MAX));
-        queue.expedite_high_watermarks();
-        assert_eq!(next(&mut queue, due), watermarks(vec![high_watermark(4)]));
-    }
-
-    #[test]
-    fn a_quiet_stream_sends_heartbeats() {
-        let mut queue = ToFollower::new(Opened::default());
-        assert!(next(&mut queue, Instant::now()).is_ok());
-        let Err(due) = next(&mut queue, Instant::now()) else {
-            panic!("nothing is there to be sent");
-        };
-        assert_eq!(
-            next(&mut queue, due),
-            Ok(leader_message::Message::Heartbeat(Heartbeat {}))
-        );
-    }
-
-    #[test]
-    fn acknowledgements_replace_each_other_and_credit_adds_up() {
-        let acknowledge = |number, written, credit| Acknowledgement {
-            number,
-            written,
-            credit,
-            ..Acknowledgement::default()
-        };
-        let mut queue = ToLeader::new(Open::default());
-        assert!(queue.next(Instant::now()).is_ok());
-        queue.push_acknowledgement(partition(0), acknowledge(1, 5, 10));
-        queue.push_acknowledgement(partition(0), acknowledge(1, 7, 20));
-        queue.push_acknowledgement(partition(1), acknowledge(1, 7, 20));
-        queue.push_acknowledgement(partition(1), acknowledge(2, 3, 4));
-        let message = queue.next(Instant::now()).ok().and_then(|message| message.message);
-        let Some(follower_message::Message::Acknowledge(mut message)) = message else {
-            panic!("acknowledgements are there");
-        };
-        message
-            .acknowledgements
-            .sort_by_key(|acknowledgement| acknowledgement.number);
-        assert_eq!(message.acknowledgements, [acknowledge(1, 7, 30), acknowledge(2, 3, 4)]);
-    }
-}
+mod tests;

@@ -74,7 +74,7 @@ pub(crate) fn wait_for_room(ctx: &Context, stream: &Arc<QueuedBytes>) {
 }
 
 /// Starts a push whose turn has come, unless its leadership or its subscription has ended meanwhile.
-pub(crate) fn resume(ctx: &Context, hosted: &Hosted, log: &Log, mut push: Push) -> Option<Event> {
+pub(crate) fn resume(ctx: &mut Context, hosted: &Hosted, log: &Log, mut push: Push) -> Option<Event> {
     let replica = &hosted.replica;
     let is_leading = matches!(replica.role(), Role::Leader { leader_epoch } if leader_epoch == push.leader_epoch);
     let Some(pair) = hosted
@@ -90,7 +90,7 @@ pub(crate) fn resume(ctx: &Context, hosted: &Hosted, log: &Log, mut push: Push) 
 }
 
 /// Batches that are in memory are pushed at once. A background thread reads the others.
-fn read(ctx: &Context, hosted: &Hosted, log: &Log, push: Push, stream: &Arc<QueuedBytes>) -> Option<Event> {
+fn read(ctx: &mut Context, hosted: &Hosted, log: &Log, push: Push, stream: &Arc<QueuedBytes>) -> Option<Event> {
     match Reader::new(&hosted.replica, log).push(&push) {
         Ok(Read::Ready(records)) => Some(finish(ctx, hosted, push, Ok(records))),
         Ok(Read::Cold(cold)) => {
@@ -110,7 +110,7 @@ fn read(ctx: &Context, hosted: &Hosted, log: &Log, push: Push, stream: &Arc<Queu
 }
 
 /// Hands the batches to the follower's stream.
-pub(crate) fn finish(ctx: &Context, hosted: &Hosted, push: Push, result: Result<Records, ReadFailure>) -> Event {
+pub(crate) fn finish(ctx: &mut Context, hosted: &Hosted, push: Push, result: Result<Records, ReadFailure>) -> Event {
     let batches = match result {
         Ok(records) => records.batches,
         Err(failure) => return failed(push, failure.for_push(&hosted.name)),
@@ -130,7 +130,7 @@ pub(crate) fn finish(ctx: &Context, hosted: &Hosted, push: Push, result: Result<
     };
     let message = convert::to_batches(key, bounds, push.from, batches);
     pair.outbox(push.lane)
-        .put(|queue| queue.push_batches(hosted.id, message));
+        .stage(&mut ctx.wakeups, |queue| queue.push_batches(hosted.id, message));
     Event::Pushed(event::Pushed {
         follower: push.follower,
         subscription: push.subscription,

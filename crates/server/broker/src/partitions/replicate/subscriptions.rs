@@ -63,7 +63,7 @@ pub(crate) fn refuse_unknown(pair: &FollowerPair, partition: TopicPartition, sub
         .put(|queue| queue.push_answer(partition, convert::to_answer(key, &answer)));
 }
 
-pub(crate) fn push_high_watermark(ctx: &Context, hosted: &Hosted, news: PushHighWatermark) {
+pub(crate) fn push_high_watermark(ctx: &mut Context, hosted: &Hosted, news: PushHighWatermark) {
     let Some(pair) = hosted.follower(news.follower, news.subscription) else {
         return;
     };
@@ -73,7 +73,7 @@ pub(crate) fn push_high_watermark(ctx: &Context, hosted: &Hosted, news: PushHigh
         log_start: news.log_start,
     };
     let message = convert::to_high_watermark(key, bounds);
-    pair.outbox(news.lane).put(|queue| {
+    pair.outbox(news.lane).stage(&mut ctx.wakeups, |queue| {
         queue.push_high_watermark(hosted.id, message);
         if ctx.shared.config.redirects_consumers {
             queue.expedite_high_watermarks();
@@ -99,11 +99,11 @@ pub(crate) fn subscribe(ctx: &Context, hosted: &mut Hosted, to: SubscribeTo) -> 
     }
 }
 
-pub(crate) fn acknowledge(hosted: &Hosted, acknowledge: AcknowledgeToLeader) {
+pub(crate) fn acknowledge(ctx: &mut Context, hosted: &Hosted, acknowledge: AcknowledgeToLeader) {
     if let Some(link) = hosted.leader(acknowledge.subscription) {
         let key = hosted.key(acknowledge.subscription, acknowledge.leader_epoch);
         let message = convert::to_acknowledgement(key, &acknowledge);
-        link.acknowledge(hosted.id, message);
+        link.acknowledge(hosted.id, message, &mut ctx.wakeups);
     }
 }
 

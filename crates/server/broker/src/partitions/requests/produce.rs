@@ -61,6 +61,10 @@ impl Tickets {
 
     /// Waits for all results, and returns them in the order of the batches.
     pub async fn wait(mut self) -> Vec<Outcome> {
+        // With several directories, each batch has to notice that its own disk hangs.
+        if self.healths.iter().all(Option::is_none) {
+            self.replies.complete().await;
+        }
         let mut outcomes = Vec::with_capacity(self.healths.len());
         for index in 0..self.healths.len() {
             outcomes.push(self.outcome(index).await);

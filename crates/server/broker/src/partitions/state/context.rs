@@ -21,6 +21,7 @@ use crate::partitions::state::inbox::Inbox;
 use crate::partitions::state::shared::Shared;
 use crate::partitions::state::slow_log::Operation;
 use crate::partitions::state::waiting_pushes::WaitingPushes;
+use crate::replica_streams::wakeups::Wakeups;
 
 /// Deadlines are rounded up to this, so that several of them share one tick.
 const TICK_GRAIN: Duration = Duration::from_millis(5);
@@ -48,6 +49,8 @@ pub(crate) struct Context {
     pub flusher: Flusher,
     /// Held until the next flushes have started.
     pub cohorts: Vec<Arc<Cohort>>,
+    /// Woken when the next flushes start, and before the worker rests.
+    pub wakeups: Wakeups,
     /// `None` if a thread writes the journal.
     pub ring: Option<WorkerRing>,
     pub fetches: WaitingFetches<FetchCaller>,
@@ -75,6 +78,7 @@ impl Context {
             directory,
             index,
             cohorts: Vec::new(),
+            wakeups: Wakeups::default(),
             acknowledging: None,
             ring: None,
             fetches: WaitingFetches::default(),
@@ -105,7 +109,8 @@ impl Context {
     }
 
     /// Records that the worker is idle.
-    pub fn rest(&self) {
+    pub fn rest(&mut self) {
+        self.wakeups.wake_all();
         self.shared.workers.busy_timers()[self.index].idle();
     }
 

@@ -204,7 +204,8 @@ impl Node {
             inbox_bytes_max: 16 << 20,
             tail_bytes_max: 1 << 20,
             tails_bytes_max: 128 << 20,
-            replica_bytes_max: 4 << 20,
+            // Only brokers with many threads can afford parallel links.
+            replica_bytes_max: if storage.data_threads > 2 { 64 << 20 } else { 4 << 20 },
             capacity: super::storage::CAPACITY,
             checkpoint_interval: storage.checkpoint_interval,
             retention_interval: Duration::from_secs(3600),

@@ -195,3 +195,28 @@ async fn much_data_passes_within_the_credit() {
     }
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_spreads_its_partitions_over_parallel_links_and_reopens_them() {
+    let storage = [1, 4].map(|data_threads| Storage {
+        data_threads,
+        ..Storage::real()
+    });
+    let cluster = Cluster::on(storage.into()).await;
+    for topic in 1..=4 {
+        cluster
+            .change(|meta| meta.create_topic(topic, &format!("t{topic}"), &[0, 1], &[]))
+            .await;
+        led(cluster.node(0), partition(topic, 0)).await;
+    }
+    let [leader, follower] = [0, 1].map(|node| &*cluster.node(node).partitions.shared);
+    for end in 1..=2 {
+        follower.streams.links.drop_all(follower);
+        for topic in 1..=4 {
+            let produced = produce(cluster.node(0), partition(topic, 0), "a").await.unwrap();
+            assert_eq!(produced.next_offset.0, end);
+        }
+        assert_eq!(leader.streams.followers.count(), 4);
+    }
+    cluster.stop().await;
+}

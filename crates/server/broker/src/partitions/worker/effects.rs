@@ -136,7 +136,7 @@ fn perform(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, effect: Effect
         Effect::Push(push) => return push::start(ctx, hosted, log, push),
         Effect::PushHighWatermark(news) => subscriptions::push_high_watermark(ctx, hosted, news),
         Effect::SubscribeTo(to) => return subscriptions::subscribe(ctx, hosted, to),
-        Effect::AcknowledgeToLeader(acknowledge) => subscriptions::acknowledge(hosted, acknowledge),
+        Effect::AcknowledgeToLeader(acknowledge) => subscriptions::acknowledge(ctx, hosted, acknowledge),
         Effect::UnsubscribeFrom(from) => subscriptions::unsubscribe(hosted, from),
         Effect::PaceCredit { subscription, bytes } => {
             credit::wait_for_turn(&ctx.shared, (hosted.id, subscription), bytes);

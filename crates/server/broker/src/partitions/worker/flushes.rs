@@ -11,6 +11,7 @@ use crate::partitions::write::{flush, ring};
 impl Worker {
     /// Starts the flushes that replicas have requested, or that waited for the journal.
     pub(super) fn start_flushes(&mut self) {
+        self.ctx.wakeups.wake_all();
         self.ctx.flusher.start(self.ctx.now.moment, &self.slots);
         self.run_flush_tasks();
         self.ctx.cohorts.clear();

@@ -26,8 +26,8 @@ impl Worker {
         match self.slots.get_mut(&partition) {
             Some(Slot::Ready(hosted, log)) => {
                 let event = match pending.read {
-                    Some((result, _expected)) => Some(push::finish(&self.ctx, hosted, pending.push, result)),
-                    None => push::resume(&self.ctx, hosted, log, pending.push),
+                    Some((result, _expected)) => Some(push::finish(&mut self.ctx, hosted, pending.push, result)),
+                    None => push::resume(&mut self.ctx, hosted, log, pending.push),
                 };
                 self.feed_all(event.map(|event| (partition, event)));
             }
