@@ -301,9 +301,12 @@ fn or_absent(removed: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Larger files are removed in pieces of this many bytes. A file system that tells the device to discard them holds up
+/// Files are removed in pieces of this many bytes. A file system that tells the device to discard them holds up
 /// others for about half a millisecond a MiB.
 pub(crate) const PIECE_BYTES: u64 = 4 << 20;
+/// A smaller file, or the rest of a file, counts as a piece if it exceeds the piece's size divided by this. Hundreds of
+/// such files hold up the disk as long as one large file.
+const PIECE_DIVISOR: u64 = 16;
 
 /// Removes a file piece by piece, from its end, and calls `rest` after each piece. A file system that frees gigabytes
 /// at once delays every sync meanwhile, above all if it tells the device to discard them. Open handles see the file
@@ -314,8 +317,8 @@ fn remove_in_pieces(disk: &dyn Disk, path: &Path, piece: u64, rest: &mut dyn FnM
         && let Ok(file) = disk.open(path, OpenMode::Write)
     {
         let mut size = file.size().unwrap_or(0);
-        while size > piece {
-            size -= piece;
+        while size > piece / PIECE_DIVISOR {
+            size = size.saturating_sub(piece);
             if file.set_size(size).and_then(|()| file.sync_data()).is_err() {
                 break;
             }
@@ -355,13 +358,15 @@ mod tests {
     fn a_large_file_is_removed_in_pieces() {
         let disk = SimDisk::new();
         let path = Path::new("/large");
-        let file = disk.open(path, OpenMode::New).unwrap();
-        file.set_size(35).unwrap();
-        let mut sizes = Vec::new();
-        remove_in_pieces(&disk, path, 10, &mut || sizes.push(file.size().unwrap())).unwrap();
-        assert_eq!(sizes, [25, 15, 5]);
-        let gone = disk.open(path, OpenMode::Read).unwrap_err();
-        assert_eq!(gone.kind(), io::ErrorKind::NotFound);
+        for (size, expected) in [(350, &[250, 150, 50, 0][..]), (105, &[5]), (7, &[0]), (6, &[])] {
+            let file = disk.open(path, OpenMode::New).unwrap();
+            file.set_size(size).unwrap();
+            let mut sizes = Vec::new();
+            remove_in_pieces(&disk, path, 100, &mut || sizes.push(file.size().unwrap())).unwrap();
+            assert_eq!(sizes, expected);
+            let gone = disk.open(path, OpenMode::Read).unwrap_err();
+            assert_eq!(gone.kind(), io::ErrorKind::NotFound);
+        }
     }
 
     #[test]
@@ -379,6 +384,6 @@ mod tests {
         keeps(&link);
         let mut cuts = 0;
         remove_in_pieces(&RealDisk, &backup, 10, &mut || cuts += 1).unwrap();
-        assert_eq!((cuts, std::fs::read_dir(dir.path()).unwrap().count()), (3, 0));
+        assert_eq!((cuts, std::fs::read_dir(dir.path()).unwrap().count()), (4, 0));
     }
 }
