@@ -16,12 +16,14 @@ use klamm_types::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk::{BLOCK, DiskFile};
-use crate::tail::COPY_MAX;
+use crate::tail::{COPY_MAX, Tail};
 
 /// A log is busy if its appends are less than this far apart, and a busy log defers a batch for at most this long.
 const DELAY_MAX_MS: i64 = 1_000;
 /// The blocks into which small batches are copied grow to this size.
 const BLOCK_BYTES_MAX: usize = 2 * COPY_MAX;
+/// From this size on, a batch shares the tail's copy. Smaller ones would make a write's list of buffers too long.
+const SHARED_BYTES_MIN: usize = 1 << 10;
 /// While a flush is writing, the deferred batches may exceed their limit up to this factor. Then an append waits.
 const EXCESS_FACTOR: usize = 4;
 /// No append waits below this size, because small batches have a low limit but may follow large ones.
@@ -87,19 +89,24 @@ struct Waiting {
 }
 
 impl Waiting {
-    fn push(&mut self, batch: &Bytes) {
-        self.bytes += batch.len();
-        let is_small = batch.len() <= COPY_MAX;
-        if !is_small || self.block.capacity() - self.block.len() < batch.len() {
+    fn push(&mut self, batch: &Batch, tail: &Tail) {
+        let size = batch.size();
+        self.bytes += size;
+        let shared = match size {
+            ..SHARED_BYTES_MIN => None,
+            SHARED_BYTES_MIN..=COPY_MAX => tail.bytes_of(batch),
+            _ => Some(batch.bytes()),
+        };
+        if shared.is_some() || self.block.capacity() - self.block.len() < size {
             self.close_block();
         }
-        if !is_small {
-            return self.chunks.push(batch.clone());
+        if let Some(shared) = shared {
+            return self.chunks.push(shared.clone());
         }
-        if self.block.capacity() < batch.len() {
+        if self.block.capacity() < size {
             self.block = BytesMut::with_capacity((4 * self.bytes).min(BLOCK_BYTES_MAX));
         }
-        self.block.extend_from_slice(batch);
+        self.block.extend_from_slice(batch.bytes());
     }
 
     fn close_block(&mut self) {
@@ -124,12 +131,13 @@ fn is_recent(time: Timestamp, now: Timestamp) -> bool {
 
 impl Deferred {
     /// Writes or defers batches at `position`, the end of the segment. After an error, they are not deferred, and any
-    /// part of them may be in the file.
+    /// part of them may be in the file. The batches MUST have been pushed to `tail`.
     pub fn append(
         &self,
         file: &Arc<dyn DiskFile>,
         position: u64,
         batches: &[Batch],
+        tail: &Tail,
         allowance: Allowance,
     ) -> io::Result<()> {
         let Allowance { bytes_max, now, .. } = allowance;
@@ -169,7 +177,7 @@ impl Deferred {
                 bytes: 0,
             })
         });
-        batches.iter().for_each(|batch| waiting.push(batch.bytes()));
+        batches.iter().for_each(|batch| waiting.push(batch, tail));
         Ok(())
     }
 
@@ -242,6 +250,39 @@ mod tests {
     use crate::{Disk as _, OpenMode, SimDisk};
 
     #[test]
+    fn a_batch_of_medium_size_shares_the_tails_copy_if_there_is_one() {
+        let batches = Vec::from_iter(
+            (0..)
+                .zip([100, 2_000, 100, 5_000, 20_000])
+                .map(|(at, size)| batch(at, 1, 1, size)),
+        );
+        let allowance = Allowance {
+            bytes_max: 1 << 20,
+            segment_bytes: 1 << 30,
+            now: Timestamp(0),
+        };
+        for (tail_bytes, expected) in [(1 << 20, 3), (0, 0)] {
+            let file = SimDisk::new().open(Path::new("/segment"), OpenMode::New).unwrap();
+            let (deferred, mut tail) = (Deferred::default(), Tail::new(tail_bytes));
+            tail.push(&batches, allowance.now);
+            let (first, rest) = batches.split_at(1);
+            deferred.append(&file, 0, first, &tail, allowance).unwrap();
+            deferred
+                .append(&file, first[0].size() as u64, rest, &tail, allowance)
+                .unwrap();
+
+            let chunks = deferred.queue.lock().waiting.as_ref().unwrap().chunks.clone();
+            let is_shared = |kept: &&Bytes| chunks.iter().any(|chunk| chunk.as_ptr() == kept.as_ptr());
+            let kept = rest.iter().filter_map(|batch| tail.bytes_of(batch));
+            assert_eq!(kept.filter(is_shared).count(), expected);
+            assert_eq!(
+                chunks.concat(),
+                Vec::from_iter(rest.iter().flat_map(|batch| batch.bytes().clone()))
+            );
+        }
+    }
+
+    #[test]
     fn an_append_waits_for_a_flush_that_is_writing_only_beyond_the_excess() {
         let file = SimDisk::new().open(Path::new("/segment"), OpenMode::New).unwrap();
         let (deferred, batches) = (Deferred::default(), [batch(0, 1, 1, 500_000)]);
@@ -251,7 +292,8 @@ mod tests {
             now: Timestamp(0),
         };
         let size = batches[0].size();
-        let append = |number: usize| deferred.append(&file, (number * size) as u64, &batches, allowance);
+        let tail = Tail::default();
+        let append = |number: usize| deferred.append(&file, (number * size) as u64, &batches, &tail, allowance);
         let fitting = EXCESS_BYTES_MIN / size;
         append(0).unwrap();
         let writing = deferred.writing.lock();

@@ -335,18 +335,25 @@ impl Log {
             segment_bytes: self.config.segment_bytes,
             now,
         };
+        let end = self.log_end_offset();
         let Log {
             segments,
             epochs,
             shared,
+            tail,
             ..
         } = self;
         let active = segments.last_mut().expect("a log has a segment at any time");
+        tail.push(batches, now);
         let written = active.files.open(Part::Log).and_then(|file| {
-            let appended = active.files.deferred.append(&file, active.size, batches, allowance);
+            let appended = active
+                .files
+                .deferred
+                .append(&file, active.size, batches, tail, allowance);
             appended.map_err(disk_error("writing", &active.files, Part::Log))
         });
         written.map_err(|cause| {
+            tail.truncate(end);
             shared.fail(Failure::Write);
             AppendError::Write(cause)
         })?;
@@ -361,7 +368,6 @@ impl Log {
             active.note(batch.header(), interval);
             epochs.assign(batch.leader_epoch(), batch.base_offset());
         }
-        self.tail.push(batches, now);
         Ok(())
     }
 

@@ -208,6 +208,12 @@ impl Tail {
         }
     }
 
+    /// The tail's own bytes of one of its newest batches, if it has kept that batch.
+    pub fn bytes_of(&self, batch: &Batch) -> Option<&Bytes> {
+        let entry = self.entries.get(self.position(batch.base_offset()))?;
+        (entry.base == batch.base_offset()).then_some(&entry.bytes)
+    }
+
     /// Gives all memory back.
     pub fn release(&mut self) {
         *self = Tail::new(self.bytes_max);

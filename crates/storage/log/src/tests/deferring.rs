@@ -88,6 +88,7 @@ fn a_full_disk_fails_the_append_and_not_the_flush() {
     log.flush().unwrap();
     batches.push(batch(13, 1, 1, 10_000));
     assert!(log.append(&batches[13..], NOW).unwrap_err().is_full());
+    assert_eq!(log.tail.bytes_of(&batches[13]), None);
     disk.set_capacity(None);
     log.append_again(&batches[13..], NOW).unwrap();
     log.flush().unwrap();
