@@ -1,5 +1,6 @@
 """Starts a cluster of three brokers, of Klamm or of Apache Kafka, for one measurement after another."""
 import contextlib
+import glob
 import json
 import os
 import secrets
@@ -52,6 +53,11 @@ class Cluster:
     def create_topic(self, name: str, partitions: int, *settings: str) -> None:
         flags = [f"--config={setting}" for setting in settings]
         self.run("topic", "create", name, "--partitions", str(partitions), "--replication-factor", "3", *flags)
+
+    def wait_for_journals(self) -> None:
+        """Klamm's nodes create their journals in the background, and then mark them."""
+        marks = f"{self.folder}/node-*/data/.needs-journal.0"
+        harness.until("the nodes have their journals", lambda: len(glob.glob(marks)) == len(self.pids))
 
     def wait_for_brokers(self) -> None:
         """Kafka's ports are open before its controller is ready."""

@@ -66,13 +66,18 @@ class JitMeter:
         return 100 * compilers / max(0.01, cpu_seconds(self._pids) - self._total)
 
     def _compiler_seconds(self) -> dict[Path, float]:
-        seconds = {}
-        for task in (task for pid in self._pids for task in Path(f"/proc/{pid}/task").iterdir()):
-            # A thread may end at any time.
-            with contextlib.suppress(OSError):
-                if "Compiler" in (task / "comm").read_text():
-                    seconds[task] = cpu_seconds([str(task.relative_to("/proc"))])
-        return seconds
+        return {task: used for pid in self._pids for task, used in thread_seconds(pid, "Compiler").items()}
+
+
+def thread_seconds(pid: str, name: str = "") -> dict[Path, float]:
+    """The CPU time of each thread whose name contains `name`."""
+    seconds = {}
+    for task in Path(f"/proc/{pid}/task").iterdir():
+        # A thread may end at any time.
+        with contextlib.suppress(OSError):
+            if name in (task / "comm").read_text():
+                seconds[task] = cpu_seconds([str(task.relative_to("/proc"))])
+    return seconds
 
 
 def rss_mib(pid: str) -> float:

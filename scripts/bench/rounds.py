@@ -12,8 +12,8 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from bench import franz, machine, perf_test
-from bench.cases import CASES, PERF_TEST, Case, Question
+from bench import deletions, franz, machine, perf_test
+from bench.cases import CASES, JAVA_LOADS, Case, Question
 from bench.clusters import KAFKA_HOME, Cluster, Report, System
 from bench.encrypted import NODES
 
@@ -84,8 +84,12 @@ class Round:
         # The previous case's writes and deletions must not reach the disk during this one.
         os.sync()
         steal, jit = machine.StealMeter(), machine.JitMeter(cluster.pids)
-        if case.load == PERF_TEST:
+        if case.load in JAVA_LOADS:
             report = perf_test.measure(case, cluster, topic, self.seconds)
+        elif case.deleted_partitions:
+            with deletions.during(case, system, cluster):
+                # A warm-up would outlast the deletion.
+                report = franz.measure(case, cluster, topic, 0, self.seconds)
         else:
             window = 15 + 3 * case.partitions // 1000 if case.question is Question.IDLE else self.window_seconds
             report = franz.measure(case, cluster, topic, window, self.seconds)
