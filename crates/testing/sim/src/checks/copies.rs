@@ -70,7 +70,10 @@ impl Checks<'_> {
         let mut remaining: Vec<(NodeId, Offset)> = Vec::new();
         let mut lost = 0;
         for (index, broker) in self.brokers.iter().enumerate() {
-            if index == leaving.broker || !state.replicas.contains(&broker.node) {
+            // A rebuilt quorum may have missed a move, and learns of the new replica when its broker registers.
+            let may_be_replica =
+                state.replicas.contains(&broker.node) || self.controller.image().awaits_registration(broker.node);
+            if index == leaving.broker || !may_be_replica {
                 continue;
             }
             let end = self.end_on_disk(ReplicaId {

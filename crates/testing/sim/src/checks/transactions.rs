@@ -27,6 +27,8 @@ pub struct Observer {
     partitions: Vec<OpenTransactions>,
     /// By partition.
     aborted: Vec<Vec<Aborted>>,
+    /// By partition: the first offset that the observer has seen. A log that is shown again may lack its front.
+    first_seen: Vec<Option<Offset>>,
     /// By partition: whether the batches still come from a mirror's source, whose transactions are not numbered.
     is_mirrored: Vec<bool>,
     /// By partition: the batches of open transactions, as last offset, producer and base offset.
@@ -45,6 +47,7 @@ impl Observer {
             doubted_through: 0,
             partitions: vec![OpenTransactions::default(); partitions],
             aborted: vec![Vec::new(); partitions],
+            first_seen: vec![None; partitions],
             is_mirrored: vec![setup.mirroring; partitions],
             undecided: vec![BTreeMap::new(); partitions],
             offsets: BTreeMap::new(),
@@ -69,6 +72,7 @@ impl Observer {
         if partition < self.partitions.len() {
             self.skipped(partition);
             self.aborted[partition].clear();
+            self.first_seen[partition] = None;
             self.is_mirrored[partition] = is_mirrored;
         }
     }
@@ -109,6 +113,7 @@ impl Observer {
         let Some(open) = self.partitions.get_mut(partition) else {
             return Ok(());
         };
+        let first_seen = *self.first_seen[partition].get_or_insert(header.base_offset);
         if !header.attributes.is_transactional() {
             return Ok(());
         }
@@ -131,7 +136,13 @@ impl Observer {
             TxnResult::Commit => Ending::Committed,
             TxnResult::Abort => Ending::Aborted,
         };
-        if let Some((first, last)) = open.batches_of(producer).filter(|_| ending == Ending::Aborted) {
+        // The replicas may remember a transaction whose batches were all deleted before the observer saw the log.
+        let unseen = (first_seen > Offset(0)).then_some((Offset(first_seen.0 - 1), Offset(first_seen.0 - 1)));
+        if let Some((first, last)) = open
+            .batches_of(producer)
+            .or(unseen)
+            .filter(|_| ending == Ending::Aborted)
+        {
             self.aborted[partition].push(Aborted {
                 producer,
                 first,

@@ -49,11 +49,23 @@ impl World {
                 directory: drive_path(rng.below(self.plan.setup.disks as u64) as usize),
                 ..Goal::default()
             };
+            // A broker whose last directory is drained can hold no replica either.
+            if self.uncordoned_directories(victim) <= 1 && *self.leaver.get_or_insert(victim) != victim {
+                return;
+            }
         }
         self.manage_plan(&ManagePlanRequest {
             goal: Some(goal),
             ..request(PlanAction::Execute, rate)
         });
+    }
+
+    fn uncordoned_directories(&self, broker: usize) -> usize {
+        let (image, node) = (self.controller.image(), self.brokers[broker].node);
+        let directories = image.broker(node).into_iter().flat_map(|state| &state.directories);
+        directories
+            .filter(|&&id| !image.is_directory_cordoned(node, id))
+            .count()
     }
 
     /// A machine dies with its disk, and only self-healing or a removal replaces its replicas.
