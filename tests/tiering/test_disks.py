@@ -279,3 +279,40 @@ def test_a_journal_on_its_own_volume_must_be_the_current_one_after_a_crash(start
     current.rename(journal)
     cluster.start(1)
     assert read(cluster, "t") == list(range(5)) and not any(mark.parent.glob("journal*"))
+
+
+def crash_with_records_in_the_journal(cluster):
+    until("the journal is open", lambda: cluster.nodes[1].metric("klamm_broker_journals_total"))
+    create(cluster, "t", settings={})
+    for number in range(5):
+        write(cluster, "t", [number])
+    cluster.kill(1)
+
+
+def test_a_crashed_directory_notices_that_its_copy_has_written_the_journal(start, tmp_path):
+    volume, original = tmp_path / "volume", tmp_path / "original"
+    volume.mkdir()
+    cluster = start(nodes=1, journal_dir=volume, checkpoint_interval_ms=3_600_000)
+    node, data = cluster.nodes[1], cluster.nodes[1].disks()[0]
+    crash_with_records_in_the_journal(cluster)
+    (journal,) = volume.iterdir()
+    shutil.copytree(data, original)
+    cluster.start(1)
+    until("the journal is open", lambda: node.metric("klamm_broker_journals_total"))
+    for number in range(5, 8):
+        write(cluster, "t", [number])
+    cluster.stop(1)
+    shutil.rmtree(data)
+    original.rename(data)
+    assert cluster.attempt("dev start 1").returncode != 0 and f"{journal} has been overwritten by a copy" in node.log()
+
+
+def test_doctor_reports_the_damaged_journal_of_a_sole_replica(start):
+    cluster = start(nodes=1, checkpoint_interval_ms=3_600_000)
+    crash_with_records_in_the_journal(cluster)
+    with (cluster.nodes[1].disks()[0] / "journal.0").open("r+b") as journal:
+        journal.seek(4096 + 100)
+        journal.write(b"damage")
+    cluster.start(1)
+    doctor = cluster.attempt("doctor")
+    assert doctor.returncode != 0 and "damaged journal, so acknowledged records of t-0 may be lost" in doctor.stdout

@@ -20,21 +20,28 @@ pub(crate) fn entries(image: &Image, node: NodeId, metrics: &Metrics) -> Vec<Nod
     let now = Timestamp::from(SystemTime::now());
     let mut found: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (topic, partition, state) in image.partitions() {
-        let Some(doubt) = state.open_doubt(now).filter(|_| image.live_topic(topic.id).is_some()) else {
+        if image.live_topic(topic.id).is_none() {
             continue;
+        }
+        let mut add = |name| {
+            found
+                .entry(name)
+                .or_default()
+                .push(format!("{}-{partition}", topic.name))
         };
+        // A partition with other replicas has compared their logs.
+        if state.replicas == [node] && metrics.journals_damaged.get() > 0 {
+            add("klamm.damaged.journal.partitions");
+        }
+        let Some(doubt) = state.open_doubt(now) else { continue };
         let keeps_records =
             metrics.set_aside_bytes.get() > 0 || now.0.saturating_sub(doubt.since.0) < MEASURED_WITHIN_MS;
-        let name = match doubt.cause {
+        add(match doubt.cause {
             Cause::UnverifiedElection if state.leader == Some(node) => "klamm.unverified.partitions",
             Cause::OldCopy if doubt.broker == node => "klamm.old.copy.partitions",
             Cause::LateObjection if doubt.broker == node && keeps_records => "klamm.overwritten.partitions",
             _ => continue,
-        };
-        found
-            .entry(name)
-            .or_default()
-            .push(format!("{}-{partition}", topic.name));
+        });
     }
     found
         .into_iter()

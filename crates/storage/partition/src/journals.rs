@@ -2,7 +2,7 @@
 //!
 //! A run writes one journal, but that file may have another place than before, and versions up to 0.1.4 had one file per
 //! worker. A partition never has batches in two journals, because recovery could not tell which batches are newer. So
-//! all other journals are made void before the new run writes its own.
+//! all other journals are made void, or lose their marks, before the new run writes its own.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,15 @@ pub struct JournalLayout {
     /// The new run's journal; `None` if it is switched off.
     pub path: Option<PathBuf>,
     /// The journal that a crash has left outside the data directory.
-    pub external: Option<(PathBuf, JournalContent)>,
+    pub external: Option<ExternalJournal>,
+}
+
+#[derive(Debug)]
+pub struct ExternalJournal {
+    pub path: PathBuf,
+    /// The file in the data directory without which no start reads this journal.
+    pub mark: PathBuf,
+    pub content: JournalContent,
 }
 
 /// A journal that the new run may write.
@@ -56,6 +64,7 @@ pub(crate) struct OldJournals {
     path: Option<PathBuf>,
     /// `None` for a void file.
     files: BTreeMap<PathBuf, Option<OldJournal>>,
+    external_mark: Option<PathBuf>,
 }
 
 #[derive(Clone)]
@@ -71,6 +80,7 @@ impl OldJournals {
         let mut old = OldJournals {
             path: layout.path,
             files: BTreeMap::new(),
+            external_mark: None,
         };
         for path in entries
             .iter()
@@ -83,7 +93,8 @@ impl OldJournals {
             };
             old.add(path, content);
         }
-        if let Some((path, content)) = layout.external {
+        if let Some(ExternalJournal { path, mark, content }) = layout.external {
+            old.external_mark = Some(mark);
             old.add(path, Some(content));
         }
         Ok(old)
@@ -132,7 +143,8 @@ impl OldJournals {
                 Some(old) if old.can_resume => {
                     content = Some(Arc::into_inner(old.content).expect("recovery has ended"))
                 }
-                _ => may_write &= void(dir, &path, self.path.as_deref()),
+                _ if is_numbered(&path) => may_write &= void(dir, &path, self.path.as_deref()),
+                _ => may_write &= self.external_mark.as_ref().is_none_or(|mark| unmark(dir, mark)),
             }
         }
         let path = self.path?;
@@ -151,7 +163,16 @@ fn is_numbered(path: &Path) -> bool {
     number.is_some_and(|number| number.parse::<usize>().is_ok())
 }
 
-/// Makes a journal void, and returns whether that succeeded. An unused file in the data directory is also removed.
+/// Gives up an external journal, and returns whether that succeeded. The file stays as it is, because this directory may
+/// be a copy whose original still needs the batches.
+fn unmark(dir: &DataDir, mark: &Path) -> bool {
+    let removed = remove_if_present(&*dir.disk, mark).and_then(|()| dir.disk.sync_dir(&dir.path));
+    removed
+        .inspect_err(|error| tracing::warn!(%error, "removing the mark of an old journal failed"))
+        .is_ok()
+}
+
+/// Makes a journal in the data directory void, and returns whether that succeeded. An unused file is also removed.
 fn void(dir: &DataDir, path: &Path, used: Option<&Path>) -> bool {
     let disk = dir.disk.as_ref();
     if let Err(error) = Journal::void(disk, path) {
@@ -159,10 +180,44 @@ fn void(dir: &DataDir, path: &Path, used: Option<&Path>) -> bool {
         return false;
     }
     if used != Some(path)
-        && is_numbered(path)
         && let Err(error) = remove_if_present(disk, path)
     {
         tracing::warn!(path = %path.display(), %error, "removing an old journal failed");
     }
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_log::{Disk as _, OpenMode, SimDisk};
+
+    use super::*;
+
+    #[test]
+    fn an_external_journal_that_is_given_up_only_loses_its_mark() {
+        let disk = SimDisk::new();
+        let dir = DataDir::open(Arc::new(disk.clone()), Path::new("/")).unwrap();
+        let (path, mark) = (PathBuf::from("/journal-external"), PathBuf::from("/mark"));
+        let stamp = Journal::create(&disk, &path, (64 << 10, 5), &mut || ())
+            .unwrap()
+            .stamp();
+        disk.open(&mark, OpenMode::Create).unwrap();
+        disk.sync_dir(&dir.path).unwrap();
+        let read = || JournalContent::read(&disk, &path).unwrap().unwrap();
+        let layout = JournalLayout {
+            path: Some("/journal.0".into()),
+            external: Some(ExternalJournal {
+                path: path.clone(),
+                mark: mark.clone(),
+                content: read(),
+            }),
+        };
+        let old = OldJournals::find(&dir, LastStop::Unclean, layout).unwrap();
+        assert!(
+            old.into_usable(&dir, &[])
+                .is_some_and(|usable| usable.content.is_none())
+        );
+        disk.crash(&mut |_| 0);
+        assert_eq!((disk.file_size(&mark), read().stamp()), (None, Some(stamp)));
+    }
 }

@@ -41,7 +41,7 @@ pub use data_dir::{DataDir, HostError, Opened};
 pub use directory::{DirectoryError, is_partition_name};
 pub use flusher::{DiskJob, DiskResult, FlushTask, Flusher, Logs};
 pub use future::{FutureError, FutureReplica, HeldLog};
-pub use journals::{JournalLayout, LastStop, UsableJournal};
+pub use journals::{ExternalJournal, JournalLayout, LastStop, UsableJournal};
 pub use open::OpenError;
 pub use read::{
     Budget, ColdFetch, ColdRead, Consumer, FetchPartition, FetchRead, Fetched, FetchedData, Fitting, Read, ReadFailure,

@@ -55,6 +55,8 @@ pub struct Scan {
 pub struct Recovered {
     pub report: RecoveryReport,
     pub journal: Option<UsableJournal>,
+    /// Any log of the directory may lack acknowledged records.
+    pub has_damaged_journal: bool,
     /// False if a journal may have the only copy of some records, because a clean stop would make that journal void.
     pub may_stop_cleanly: bool,
 }
@@ -205,6 +207,7 @@ impl Recovery {
         report.short_logs = self.short_logs(&report.replicas);
         Ok(Recovered {
             report,
+            has_damaged_journal: self.journals.is_damaged(),
             may_stop_cleanly: unopened.is_empty() || self.last_stop == LastStop::Clean,
             journal: self.journals.into_usable(&self.dir, &unopened),
         })

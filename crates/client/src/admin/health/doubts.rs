@@ -17,6 +17,14 @@ pub(super) fn problem(broker: NodeId, setting: &str, partitions: &str) -> Option
             format!("broker {broker} started from an old copy, so acknowledged records of {partitions} may be lost"),
             "no replica has a longer log; restore the records from a backup. This report ends after one day",
         ),
+        "klamm.damaged.journal.partitions" => (
+            Severity::Critical,
+            format!(
+                "broker {broker} started with a damaged journal, so acknowledged records of {partitions} may be lost"
+            ),
+            "these partitions have no other replica; write their newest records again, or restore them from a backup. \
+             This report ends when the broker restarts",
+        ),
         "klamm.overwritten.partitions" => (
             Severity::Critical,
             format!("the leader of {partitions} has lost committed records, which broker {broker} has set aside"),

@@ -40,6 +40,8 @@ crate::metrics! {
     flush_seconds: Histogram, "seconds";
     /// Journals opened.
     journals: Counter, "journals";
+    /// Journals that were damaged when the broker started after a crash.
+    journals_damaged: Counter, "journals";
     /// Journal writes; each makes the batches of many partitions durable at once.
     journal_rounds: Counter, "rounds";
     /// Partition flushes completed by a journal write.

@@ -256,6 +256,10 @@ fn recover(
         }
     }
     drop(assigned);
+    shared
+        .metrics
+        .journals_damaged
+        .add(recovered.has_damaged_journal.into());
     if !recovered.may_stop_cleanly {
         directory.stopped_unclean();
     }

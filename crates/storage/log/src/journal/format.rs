@@ -49,6 +49,11 @@ pub(super) fn first_of(life: u32) -> u64 {
     u64::from(life) << LIFE_SHIFT
 }
 
+/// The life in which a group commit was written.
+pub(super) fn life_of(number: u64) -> u64 {
+    number >> LIFE_SHIFT
+}
+
 impl FileHeader {
     /// Stands for a header that is damaged.
     pub const UNREADABLE: FileHeader = FileHeader {

@@ -9,7 +9,7 @@ use klamm_record::{Batch, Batches, CheckRules};
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 
-use super::format::{BLOCK, FileHeader, GROUP_COMMIT_HEADER, GroupCommitHeader, PartAt, first_of, parts};
+use super::format::{BLOCK, FileHeader, GROUP_COMMIT_HEADER, GroupCommitHeader, PartAt, first_of, life_of, parts};
 use super::{GROUP_COMMIT_BYTES_MAX, Journal, JournalStamp};
 use crate::disk::{Disk, DiskFile, OpenMode, is_shortage};
 use crate::error::{AppendError, DiskError, FlushError};
@@ -96,6 +96,12 @@ impl JournalContent {
             salt: self.header.salt,
             number: first_of(self.header.life).max(self.last.map_or(0, |last| last.number + 1)),
         })
+    }
+
+    /// Whether a later start than the one of this stamp has written batches.
+    pub fn has_later_life_than(&self, stamp: JournalStamp) -> bool {
+        self.last
+            .is_some_and(|last| life_of(last.number) > life_of(stamp.number))
     }
 
     pub fn has(&self, partition: TopicPartition) -> bool {

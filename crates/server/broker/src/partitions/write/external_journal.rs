@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use klamm_log::disk::{read_checked_file, write_atomically};
 use klamm_log::{DiskError, JournalContent, JournalStamp, with_checksum, without_checksum};
-use klamm_partition::DataDir;
+use klamm_partition::{DataDir, ExternalJournal};
 
 use super::journal_marks;
 
@@ -21,6 +21,8 @@ pub(crate) enum Unusable {
     Foreign(PathBuf),
     #[error("{0} is an outdated copy")]
     Outdated(PathBuf),
+    #[error("{0} has been overwritten by a copy of this data directory")]
+    Taken(PathBuf),
     #[error("the mark of the journal is damaged")]
     DamagedMark,
     #[error("the journal cannot be read")]
@@ -45,9 +47,9 @@ pub(crate) fn unmark(data: &DataDir) -> Result<(), DiskError> {
 
 /// Reads the journal that the mark names. Its volume may have another mount point now, so the journal of the settings
 /// counts too.
-pub(crate) fn read(data: &DataDir, configured: Option<&Path>) -> Result<Option<(PathBuf, JournalContent)>, Unusable> {
-    let path = mark_path(data);
-    let Some(bytes) = read_checked_file(&*data.disk, &path).map_err(DiskError::at("reading", &path))? else {
+pub(crate) fn read(data: &DataDir, configured: Option<&Path>) -> Result<Option<ExternalJournal>, Unusable> {
+    let mark = mark_path(data);
+    let Some(bytes) = read_checked_file(&*data.disk, &mark).map_err(DiskError::at("reading", &mark))? else {
         return Ok(None);
     };
     let (expected, marked) = decode(&bytes).ok_or(Unusable::DamagedMark)?;
@@ -59,7 +61,13 @@ pub(crate) fn read(data: &DataDir, configured: Option<&Path>) -> Result<Option<(
         match content.stamp().filter(|stamp| stamp.salt == expected.salt) {
             None => Err(Unusable::Foreign(path)),
             Some(stamp) if stamp.number < expected.number => Err(Unusable::Outdated(path)),
-            Some(_) => Ok(Some((path, content))),
+            // Every start updates the mark before it writes the journal.
+            Some(_) if content.has_later_life_than(expected) => Err(Unusable::Taken(path)),
+            Some(_) => Ok(Some(ExternalJournal {
+                path,
+                mark: mark.clone(),
+                content,
+            })),
         }
     };
     read(marked).or_else(|error| {

@@ -130,7 +130,10 @@ fn open(shared: &Shared, directory: &Directory, journal: UsableJournal) -> Resul
         external_journal::unmark(&directory.data)?;
         journal_marks::clear(disk, &path)?;
         let Some(bytes) = size(shared, directory, &path)? else {
-            tracing::info!(path = %path.display(), "the disk has no room for a journal");
+            match &shared.config.journal_dir {
+                Some(folder) => tracing::warn!(path = %folder.display(), "journal_dir has no room for a journal"),
+                None => tracing::info!(path = %path.display(), "the disk has no room for a journal"),
+            }
             return remove_if_present(disk, &path).map_err(DiskError::at("removing", &path));
         };
         // Writing the file takes a moment, in which the disk also belongs to others.
