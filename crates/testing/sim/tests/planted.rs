@@ -31,7 +31,13 @@ fn catches_needed() -> usize {
 const fn seeds_for(bug: Bug) -> u64 {
     match bug {
         // Show only if a disk fails, which happens in a third of the seeds.
-        Bug::LeadOnAfterFailedAppend | Bug::TrustEmptyDirectory | Bug::TrustPageCache => 2 * SEEDS,
+        Bug::TrustEmptyDirectory | Bug::TrustPageCache => 2 * SEEDS,
+        // Shows only if a leader's append fails, and the log is then written again in the same epoch.
+        Bug::LeadOnAfterFailedAppend => 4 * SEEDS,
+        // Shows only if a removed replica is soon added again.
+        Bug::KeepEpochOnRemoval => 4 * SEEDS,
+        // Shows only if the damaged file is a transaction index, and its replica serves a reader before the repair.
+        Bug::TrustAbortIndex => 4 * SEEDS,
         // Shows only if the power fails soon after a half of the journal was used again.
         Bug::OverwriteJournal => 2 * SEEDS,
         // Shows only if a move is cancelled while a new replica is in the ELR.
