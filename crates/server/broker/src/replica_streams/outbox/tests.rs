@@ -1,3 +1,5 @@
+//! The order and the sizes of a stream's messages, and when the stream is woken.
+
 use klamm_proto::replica::v1::{OutOfRange, subscription_answer};
 use klamm_types::TopicId;
 
