@@ -208,7 +208,7 @@ impl Tail {
         }
     }
 
-    /// The tail's own bytes of one of its newest batches, if it has kept that batch.
+    /// The tail's copy of a recent batch; `None` if the tail has dropped the batch.
     pub fn bytes_of(&self, batch: &Batch) -> Option<&Bytes> {
         let entry = self.entries.get(self.position(batch.base_offset()))?;
         (entry.base == batch.base_offset()).then_some(&entry.bytes)

@@ -19,7 +19,7 @@ pub struct Budget(Arc<Pool>);
 
 #[derive(Debug)]
 struct Pool {
-    /// The free units, less those that the queue asks for.
+    /// The free units minus the units that waiters have requested.
     balance: AtomicI64,
     queue: Mutex<Queue>,
     units_total: usize,
