@@ -40,6 +40,7 @@ const ROOMS: &[&str] = &[
     "partitions/state/fetches",
     "partitions/state/health",
     "partitions/state/inbox",
+    "partitions/state/latencies",
     "partitions/state/log_starts",
     "partitions/state/mailbox",
     "partitions/state/placement",

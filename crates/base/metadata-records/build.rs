@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .build_client(false)
         .build_server(false)
         .bytes(".")
+        .btree_map(".klamm.requests.LatencyReport")
         .boxed(".klamm.requests.ManagePlanReply.plan")
         // Written by hand, without the keys.
         .skip_debug([".klamm.metadata.UserScramCredential"])

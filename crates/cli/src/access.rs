@@ -100,6 +100,8 @@ fn of_cluster(command: &cluster::Command) -> Access {
         | C::Unregister { .. }
         | C::Cordon(_)
         | C::Uncordon(_)
+        | C::Demote(_)
+        | C::Undemote { .. }
         | C::Restore(_)
         | C::Upgrade(_) => Changes,
     }

@@ -213,14 +213,15 @@ fn print(common: &Common, answer: &Answer, to_text: impl FnOnce(&[Entry]) -> Str
         return Err(Failure::new(Failure::REFUSED, anyhow!(text)));
     }
     output::print(common.output, &answer.entries, |entries| {
+        let notices: String = answer.notices.iter().map(|notice| format!("now: {notice}\n")).collect();
         if entries.is_empty() {
-            return "no changes since creation".to_owned();
+            return format!("no changes since creation\n{notices}");
         }
         let older = match answer.left_out {
             0 => String::new(),
             left_out => format!("({} not shown)\n", counted(left_out, "older event")),
         };
-        format!("{older}{}", to_text(entries))
+        format!("{older}{}{notices}", to_text(entries))
     })
 }
 

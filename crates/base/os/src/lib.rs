@@ -28,6 +28,7 @@ mod portable {
     pub mod socket;
 }
 
+pub mod hang_up;
 #[cfg(test)]
 mod tests;
 

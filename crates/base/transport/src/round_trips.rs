@@ -46,6 +46,12 @@ impl RoundTrips {
         measured.iter().map(|(&node, times)| (node, times.last)).collect()
     }
 
+    /// The shortest round trip so far, which shows the distance without any queueing delay.
+    pub fn shortest(&self, node: NodeId) -> Option<Duration> {
+        let measured = self.of(node);
+        (measured.count > 0).then_some(measured.shortest)
+    }
+
     /// How much longer than on a local network a call to this node may take, including a new connection.
     pub fn allowance(&self, node: NodeId) -> Duration {
         self.to(node) * ROUND_TRIPS_PER_CALL

@@ -14,6 +14,7 @@ mod time;
 mod token_bucket;
 mod topic_name;
 mod trace_context;
+mod waits;
 
 pub use causes::{causes, chain};
 pub use epochs::{EpochStart, EpochStarts};
@@ -30,6 +31,7 @@ pub use time::{Moment, Timestamp};
 pub use token_bucket::TokenBucket;
 pub use topic_name::{TopicNameError, names_collide, validate_topic_name};
 pub use trace_context::TraceContext;
+pub use waits::Waits;
 
 /// What an acknowledgement guarantees for a topic: `klamm.durability`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,12 +5,12 @@ use std::process::ExitCode;
 
 use futures_util::future::join_all;
 use klamm_client::NodeId;
-use klamm_client::admin::{Admin, ClusterBroker, PlanGoal};
+use klamm_client::admin::{Admin, BrokerHealth, ClusterBroker, PlanGoal};
 use klamm_types::counted;
 use serde_json::json;
 
 use super::moves::{self, Moves};
-use super::{connect, disks, plan, upgrade};
+use super::{connect, demotion, disks, plan, upgrade};
 use crate::Common;
 use crate::confirm::{Confirmation, Preview, print_dry_run};
 use crate::failure::Failure;
@@ -65,6 +65,13 @@ pub enum Command {
     Cordon(moves::Cordon),
     /// Allow new replicas on a cordoned broker, or in a cordoned directory, again.
     Uncordon(moves::Cordon),
+    /// Move a broker's leaderships to other in-sync replicas, and keep them there. The broker keeps its replicas.
+    Demote(demotion::Args),
+    /// End a broker's demotion, whether an operator or the controller has set it.
+    Undemote {
+        /// The broker's id.
+        broker: i32,
+    },
     /// Explain when and why brokers were fenced or registered, controllers were elected and replicas were moved.
     Why(why::Args),
     /// Fill this new, empty cluster from a restore point in a bucket.
@@ -79,18 +86,24 @@ struct Row {
     rack: Option<String>,
     fenced: bool,
     cordoned: Option<bool>,
+    /// `None` where the broker's health is unknown.
+    slow: Option<bool>,
+    demoted: Option<bool>,
     leads: usize,
     holds: usize,
 }
 
 impl Row {
-    async fn of(admin: &Admin, broker: &ClusterBroker) -> Row {
+    async fn of(admin: &Admin, broker: &ClusterBroker, health: &[BrokerHealth]) -> Row {
+        let health = health.iter().find(|health| health.broker == broker.id);
         Row {
             id: broker.id.0,
             address: format!("{}:{}", broker.host, broker.port),
             rack: broker.rack.clone(),
             fenced: broker.fenced,
             cordoned: moves::is_cordoned(admin, broker.id).await,
+            slow: health.map(|health| health.is_slow),
+            demoted: health.map(|health| health.demotion().is_some()),
             leads: 0,
             holds: 0,
         }
@@ -98,8 +111,13 @@ impl Row {
 
     fn state(&self) -> String {
         let state = if self.fenced { "fenced" } else { "live" };
-        let mark = if self.cordoned == Some(true) { ",cordoned" } else { "" };
-        format!("{state}{mark}")
+        let marks = [
+            (self.cordoned, ",cordoned"),
+            (self.slow, ",slow"),
+            (self.demoted, ",demoted"),
+        ];
+        let marks = marks.into_iter().filter(|(is_set, _)| *is_set == Some(true));
+        marks.fold(state.to_owned(), |state, (_, mark)| state + mark)
     }
 }
 
@@ -152,6 +170,8 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
         Command::Moves => moves::list(common).await?,
         Command::Cordon(args) => moves::cordon(common, &args).await?,
         Command::Uncordon(args) => moves::uncordon(common, &args).await?,
+        Command::Demote(args) => demotion::demote(common, &args).await?,
+        Command::Undemote { broker } => demotion::undemote(common, NodeId(broker)).await?,
         Command::Why(args) => why::cluster(common, &args).await?,
         Command::Restore(args) => args.run(common).await?,
         Command::Upgrade(args) => upgrade::run(common, &args).await?,
@@ -167,7 +187,8 @@ async fn describe(common: &Common) -> Result<(), Failure> {
     let admin = connect(common).await?.admin();
     let cluster = admin.describe_cluster().await?;
     let controller = admin.describe_quorum().await.ok().and_then(|quorum| quorum.leader);
-    let mut rows = join_all(cluster.brokers.iter().map(|broker| Row::of(&admin, broker))).await;
+    let health = admin.describe_broker_health().await.unwrap_or_default();
+    let mut rows = join_all(cluster.brokers.iter().map(|broker| Row::of(&admin, broker, &health))).await;
     let moves = Moves::fetch(&admin).await?;
     let (mut partitions, mut short) = (0, 0);
     for topic in admin.list_topics().await? {
@@ -183,7 +204,7 @@ async fn describe(common: &Common) -> Result<(), Failure> {
     let brokers = rows.iter().map(|row| {
         json!({
             "id": row.id, "address": row.address, "rack": row.rack, "fenced": row.fenced,
-            "cordoned": row.cordoned, "leads": row.leads, "replicas": row.holds,
+            "cordoned": row.cordoned, "slow": row.slow, "demoted": row.demoted, "leads": row.leads, "replicas": row.holds,
         })
     });
     let value = json!({

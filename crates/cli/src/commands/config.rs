@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use klamm_client::admin::{Admin, AdminError, ConfigEntry, ConfigResource, ConfigSource};
-use klamm_metadata::config::{CORDONED_LOG_DIRS, reason_for_no_effect};
+use klamm_metadata::config::{CORDONED_LOG_DIRS, DEMOTED, reason_for_no_effect};
 use klamm_types::{NodeId, counted};
 use serde_json::json;
 
@@ -140,7 +140,7 @@ async fn read_cluster(admin: &Admin) -> Result<Vec<ConfigEntry>, AdminError> {
         }
     }
     let mut entries = outcome?;
-    entries.retain(|entry| !entry.read_only && entry.name != CORDONED_LOG_DIRS);
+    entries.retain(|entry| !entry.read_only && ![CORDONED_LOG_DIRS, DEMOTED].contains(&&*entry.name));
     for entry in entries.iter_mut().filter(|entry| entry.source == ConfigSource::Broker) {
         // One broker can differ from the others; show the value for all.
         let of_all = entry.synonyms.iter().find(|one| one.source != ConfigSource::Broker);

@@ -1,10 +1,11 @@
 //! `klamm doctor`: checks step by step what a client would meet when connecting from this machine, and then the
-//! cluster's binaries, disks, bucket, clocks, partitions, backups, queues, streams groups and mirrors.
+//! cluster's latencies, binaries, disks, bucket, clocks, partitions, backups, queues, streams groups and mirrors.
 //!
 //! The most common problem is that brokers advertise an address that clients cannot reach.
 
 mod binaries;
 mod clocks;
+mod latencies;
 mod scrub;
 mod storage;
 mod writes;
@@ -14,8 +15,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use klamm_client::admin::{Admin, ClusterBroker, Problem, Severity};
-use klamm_client::{Client, ClientConfig, MetadataError};
+use klamm_client::admin::{Admin, BrokerHealth, ClusterBroker, Problem, Severity, Symptom};
+use klamm_client::{Client, ClientConfig, ConnectError, MetadataError, RequestError};
 use klamm_types::counted;
 use serde::Serialize;
 use tokio::net::{TcpStream, lookup_host};
@@ -96,16 +97,24 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         "bootstrap",
         format!("connected to {}, cluster {}", common.bootstrap(), cluster.cluster_id),
     )];
-    findings.extend(binaries::check(&admin, &cluster.brokers).await);
-    for broker in &cluster.brokers {
-        findings.extend(check_broker(common, broker, &cluster.cluster_id, dial).await);
-        if !broker.fenced {
+    let health = admin.describe_broker_health().await.unwrap_or_default();
+    let checks = cluster.brokers.iter().map(async |broker| {
+        let health = health.iter().find(|health| health.broker == broker.id);
+        let mut findings = check_broker(common, broker, health, &cluster.cluster_id, dial).await;
+        // Any further check of a broker that does not respond would time out, and blame its own subject.
+        let responds = findings.last().is_some_and(|finding| finding.level == Level::Good);
+        findings.extend(health.and_then(latencies::check));
+        if responds {
             findings.extend(storage::check_disks(&admin, broker.id).await);
             findings.extend(scrub::check(&admin, broker.id).await);
         }
-    }
-    let live = cluster.brokers.iter().filter(|broker| !broker.fenced);
-    let buckets = join_all(live.map(|broker| storage::check_bucket(&admin, broker.id))).await;
+        (responds.then(|| broker.clone()), findings)
+    });
+    let (responsive, of_brokers): (Vec<_>, Vec<_>) = join_all(checks).await.into_iter().unzip();
+    let responsive: Vec<ClusterBroker> = responsive.into_iter().flatten().collect();
+    findings.extend(binaries::check(&admin, &responsive).await);
+    findings.extend(of_brokers.into_iter().flatten());
+    let buckets = join_all(responsive.iter().map(|broker| storage::check_bucket(&admin, broker.id))).await;
     let is_usable = buckets
         .iter()
         .all(|finding| finding.as_ref().is_some_and(|finding| finding.level == Level::Good));
@@ -113,7 +122,7 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     if is_usable {
         findings.extend(storage::check_owners(&admin).await);
     }
-    findings.extend(clocks::check(&admin, &cluster.brokers).await);
+    findings.extend(clocks::check(&admin, &responsive).await);
     findings.push(check_controller(&admin).await);
     findings.push(check_partitions(&admin).await);
     findings.extend(writes::check(&admin).await);
@@ -151,11 +160,21 @@ fn show(finding: &Finding) -> String {
     format!("{mark}  {}: {}{advice}", finding.subject, finding.text)
 }
 
-async fn check_broker(common: &Common, broker: &ClusterBroker, cluster: &str, dial: Duration) -> Vec<Finding> {
+async fn check_broker(
+    common: &Common,
+    broker: &ClusterBroker,
+    health: Option<&BrokerHealth>,
+    cluster: &str,
+    dial: Duration,
+) -> Vec<Finding> {
     let subject = format!("broker {}", broker.id);
     let address = format!("{}:{}", broker.host, broker.port);
     if broker.fenced {
-        let advice = "the broker is registered but not active: is its process running?";
+        let advice = if health.is_some_and(|health| health.is_slow && health.symptom == Some(Symptom::Blocked)) {
+            "the broker runs but cannot answer clients, and returns by itself once its disk responds"
+        } else {
+            "the broker is registered but not active: is its process running?"
+        };
         return vec![Finding::wrong(Level::Bad, &subject, "fenced", advice)];
     }
     let mut findings = Vec::new();
@@ -175,9 +194,10 @@ async fn check_broker(common: &Common, broker: &ClusterBroker, cluster: &str, di
         Ok(()) => speak(common, &subject, &address, cluster, dial).await,
         Err(reason) => {
             let advice = format!(
-                "the broker advertises {address}: set advertised_listeners of node {} to an address that can be \
-                 reached from here",
-                broker.id
+                "the broker advertises {address}: set advertised_listeners of node {id} to an address that can be \
+                 reached from here, or check its firewall; `klamm cluster demote {id}` moves its clients to the \
+                 other brokers meanwhile",
+                id = broker.id
             );
             Finding::wrong(Level::Bad, &subject, format!("{address}: {reason}"), advice)
         }
@@ -233,6 +253,10 @@ async fn speak(common: &Common, subject: &str, address: &str, cluster: &str, dia
 
 fn unusable(subject: &str, address: &str, error: &MetadataError) -> Finding {
     let (text, advice) = match error.security() {
+        None if is_silence(error) => (
+            format!("{address} accepts connections, but does not respond"),
+            "the broker may be frozen, overloaded or blocked by its disk; otherwise this address is not its Kafka port",
+        ),
         None => (
             format!("{address} does not speak the Kafka protocol"),
             "another program is listening there, or this is the node's gRPC or HTTP port",
@@ -244,6 +268,21 @@ fn unusable(subject: &str, address: &str, error: &MetadataError) -> Finding {
         ),
     };
     Finding::wrong(Level::Bad, subject, text, advice)
+}
+
+fn is_silence(error: &MetadataError) -> bool {
+    let MetadataError::NoBroker { cause, .. } = error else {
+        return false;
+    };
+    cause.as_deref().is_none_or(is_timeout)
+}
+
+fn is_timeout(error: &RequestError) -> bool {
+    match error {
+        RequestError::Connect(ConnectError::Handshake { cause, .. }) => is_timeout(cause),
+        RequestError::Connect(ConnectError::TimedOut { .. }) | RequestError::TimedOut { .. } => true,
+        _ => false,
+    }
 }
 
 async fn check_controller(admin: &Admin) -> Finding {

@@ -11,6 +11,7 @@ pub mod consume;
 pub mod deadletter;
 mod delete_records;
 mod deleted_topics;
+mod demotion;
 mod disks;
 pub mod doctor;
 pub mod group;

@@ -261,6 +261,15 @@ impl Admin {
         self.alter(Asked::group(group), changes, Mode::Validate).await
     }
 
+    /// Changes a broker's setting through any broker, because that broker may not respond.
+    pub(super) async fn alter_from_anywhere(&self, broker: NodeId, change: AlterConfig) -> Result<(), AdminError> {
+        let asked = Asked {
+            node: None,
+            ..Asked::of(&ConfigResource::Broker(broker))
+        };
+        self.alter(asked, &[change], Mode::Apply).await
+    }
+
     async fn describe(&self, asked: Asked) -> Result<Vec<ConfigEntry>, AdminError> {
         let resource = DescribeConfigsResource {
             resource_type: asked.kind,

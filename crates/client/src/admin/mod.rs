@@ -35,6 +35,7 @@ mod clocks;
 mod cluster;
 mod configs;
 mod deleted_topics;
+mod demotions;
 mod disks;
 mod eligible_leaders;
 mod features;
@@ -76,6 +77,7 @@ pub use cluster::{
 };
 pub use configs::{AlterConfig, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, ConfigValueType};
 pub use deleted_topics::{DeletedTopic, DeletedTopics, RestoreMode};
+pub use demotions::{BrokerHealth, DemotionScope, Symptom};
 pub use disks::{Disk, DiskFailure, DiskReplica};
 pub use eligible_leaders::EligibleLeaders;
 pub use features::{FeatureDescription, FeatureUpdate, LevelChange};

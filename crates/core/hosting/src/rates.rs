@@ -42,7 +42,9 @@ impl ThrottleRules<'_> {
     /// The throttles of one partition, by follower.
     pub fn throttles(&self, id: TopicPartition, state: &PartitionState) -> BTreeMap<NodeId, Throttle> {
         let behind = state.replicas.iter().filter(|replica| !state.isr.contains(replica));
+        // Writes may come to depend on a demoted replica's catch-up.
         behind
+            .filter(|&&follower| !self.image.is_replica_demoted(state, follower))
             .filter_map(|&follower| Some((follower, self.throttle(id, state, follower)?)))
             .collect()
     }

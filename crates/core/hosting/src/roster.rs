@@ -461,7 +461,9 @@ fn changes_views_of_brokers(delta: &Delta) -> bool {
         let state = state.as_ref();
         state.map(|state| {
             let flags = (state.fenced, state.in_controlled_shutdown, state.disk_full);
-            (state.epoch, flags, state.directory_states.clone())
+            let demotion = state.demotion.as_ref();
+            let demotion = demotion.map(|mark| (mark.manual, mark.automatic, mark.changed_at_ms));
+            (state.epoch, flags, demotion, state.directory_states.clone())
         })
     };
     let mut brokers = delta.brokers.iter();

@@ -44,6 +44,7 @@ pub fn replication_settings(image: &Image, topic: &TopicConfig) -> Settings {
                 .map(|ms| Duration::from_millis(ms.into())),
         },
         lag_time_max: Duration::from_millis(u64::try_from(lag).unwrap_or(0)),
+        demotion_lag_max: image.demotion_lag_max(),
         producer_id_expiration: Duration::from_millis(topic.producer_id_expiration_ms.unsigned_abs()),
     }
 }
@@ -123,6 +124,11 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
     let have_restarted = cut_off.clone().all(|node| state.contenders.contains(&node));
     let ends = cut_off.clone().filter_map(|node| state.reported_end(node));
     let min_insync_replicas = state.min_isr(i32::try_from(settings.min_insync_replicas).unwrap_or(i32::MAX));
+    let demoted = state.replicas.iter().copied();
+    let demoted = demoted.filter(|&node| image.is_replica_demoted(state, node) && image.may_replica_lead(state, node));
+    let left_out = demoted
+        .clone()
+        .filter(|&node| image.is_left_out(state, min_insync_replicas, node));
     PartitionView {
         replicas: state.replicas.clone(),
         replication_factor: state.replication_factor(),
@@ -133,6 +139,8 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
         partition_epoch: state.partition_epoch,
         brokers: brokers.collect(),
         full: full.collect(),
+        demoted: demoted.collect(),
+        left_out: left_out.collect(),
         throttles: BTreeMap::new(),
         access: Access::Writable,
         sealing_epoch: None,

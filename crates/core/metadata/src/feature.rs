@@ -54,6 +54,9 @@ pub const VALIDATION_LEVEL: u32 = LOG_REPORTS_LEVEL;
 /// From this level on, the cluster checks a replica's log against the other replicas, and a bucket against the metadata.
 pub const INTEGRITY_LEVEL: u32 = 11;
 
+/// From this level on, brokers can be demoted.
+pub const DEMOTION_LEVEL: u32 = INTEGRITY_LEVEL;
+
 /// A metadata level, and what it adds to the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {
@@ -116,7 +119,8 @@ pub const LEVELS: &[Level] = &[
     },
     Level {
         number: INTEGRITY_LEVEL,
-        adds: "the replacement of leaders that lack committed records, and the detection of a bucket's second writer",
+        adds: "the replacement of leaders that lack committed records, the detection of a bucket's second writer, and \
+               the demotion of brokers",
     },
 ];
 

@@ -11,6 +11,7 @@
 //! * [`access`]: users and ACLs;
 //! * [`quota`]: client quotas;
 //! * [`mirror`]: links to other clusters, and their topics;
+//! * [`latency`]: finds a broker that is much slower than the others;
 //! * [`decide`]: turns a request and the image into records and a reply;
 //! * [`core`]: the controller as one `step` function: sessions, probes, and one proposal at a time.
 
@@ -22,6 +23,7 @@ pub mod decide;
 pub mod feature;
 pub mod history;
 pub mod image;
+pub mod latency;
 pub mod mirror;
 pub mod quota;
 

@@ -19,6 +19,7 @@ pub mod event;
 mod flush_limits;
 mod follower;
 mod io_fault;
+mod latencies;
 mod leader;
 mod log_state;
 mod mirror;
@@ -44,6 +45,7 @@ pub use event::{
 };
 pub use flush_limits::FlushLimits;
 pub use io_fault::IoFault;
+pub use latencies::{Latencies, ReplicaLatency};
 pub use mirror::{Access, MirrorAction, MirrorPosition, MirrorWrite, SourceBatches, is_source_fault, source_fault};
 pub use producers::{ProducerTable, SnapshotError};
 pub use replica::{LatestOffset, ReadFrom, Replica};

@@ -28,6 +28,8 @@ pub struct Settings {
     pub flush_limits: FlushLimits,
     /// `replica.lag.time.max.ms`.
     pub lag_time_max: Duration,
+    /// `klamm.demotion.lag.max.ms`.
+    pub demotion_lag_max: Option<Duration>,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration: Duration,
 }
@@ -40,6 +42,7 @@ impl Default for Settings {
             durability: Durability::Fsync,
             flush_limits: FlushLimits::default(),
             lag_time_max: Duration::from_millis(2000),
+            demotion_lag_max: Some(Duration::from_millis(5000)),
             producer_id_expiration: Duration::from_millis(86_400_000),
         }
     }
@@ -63,6 +66,10 @@ pub struct PartitionView {
     pub brokers: BTreeMap<NodeId, BrokerView>,
     /// The replicas whose brokers have reported a full disk.
     pub full: BTreeSet<NodeId>,
+    /// The replicas of live brokers that are demoted from their ISRs. While one is outside the ISR, its lag is bounded.
+    pub demoted: BTreeSet<NodeId>,
+    /// The demoted replicas that may not join, because the ISR has enough other members.
+    pub left_out: BTreeSet<NodeId>,
     /// The throttles that this broker enforces, by follower. ISR members are never throttled.
     pub throttles: BTreeMap<NodeId, Throttle>,
     pub settings: Settings,

@@ -185,7 +185,7 @@ async fn shutdown(node: &Node) {
     if let Some(running) = &running
         && running.leadership().is_some()
     {
-        hand_over(running).await;
+        hand_over(running, &node.feed.image()).await;
     }
     node.stopping.send_replace(true);
     let Some(running) = running else { return };

@@ -136,7 +136,7 @@ async fn perform(node: &Arc<Node>, running: &Running, turn: Turn, action: Action
         Action::ForgetObserver(id) => voters::forget_observer(running, id).await,
         Action::Resign => {
             if running.leadership().is_some() {
-                hand_over(running).await;
+                hand_over(running, &node.feed.image()).await;
             }
             Ok(())
         }

@@ -49,6 +49,7 @@ pub(crate) struct NodeBackend {
     pub mirrors: MirrorSlot,
     pub tracer: Tracer,
     pub clocks: Arc<crate::clocks::Clocks>,
+    pub assessments: crate::latencies::Assessments,
 }
 
 impl NodeBackend {
@@ -108,6 +109,23 @@ impl LocalNode for NodeBackend {
 
     fn clocks(&self) -> Vec<NodeClock> {
         self.clocks.describe()
+    }
+
+    fn broker_health(&self) -> Vec<klamm_broker::backend::BrokerHealth> {
+        self.assessments.health(&self.published.image())
+    }
+
+    fn strands_clients(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            loop {
+                self.assessments.names_blocked(self.node_id()).await;
+                // A blocked broker publishes its images late.
+                let image = self.partitions.image();
+                if !image.is_alive(self.node_id()) || image.is_demoted(self.node_id()) {
+                    return;
+                }
+            }
+        })
     }
 
     fn node_settings(&self) -> Vec<NodeSetting> {

@@ -214,7 +214,8 @@ pub(super) fn not_in_sync(seen: &Seen) -> Option<String> {
     }
 }
 
-/// The state of the replicas on `me`. A replica that a move is still adding does not count as behind.
+/// The state of the replicas on `me`. A replica that a move is still adding does not count as behind, and neither does
+/// a demoted one that follows its leader closely.
 pub(super) fn replicas(image: &Image, me: NodeId) -> Replicas {
     let (mut behind, mut mine, mut more) = (BTreeSet::new(), None, 0);
     for (topic, partition, state) in image.partitions() {
@@ -222,6 +223,13 @@ pub(super) fn replicas(image: &Image, me: NodeId) -> Replicas {
             continue;
         }
         for &replica in state.original().iter().filter(|replica| !state.isr.contains(replica)) {
+            if image.is_replica_demoted(state, replica)
+                && image.demotion(replica).is_some_and(|mark| !mark.is_behind)
+                && image.is_left_out(state, image.effective_min_isr(topic, state), replica)
+                && image.may_replica_lead(state, replica)
+            {
+                continue;
+            }
             behind.insert(replica);
             match &mine {
                 _ if replica != me => {}

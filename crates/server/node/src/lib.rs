@@ -25,6 +25,7 @@ mod group_lag;
 mod health;
 mod images;
 mod inside;
+mod latencies;
 pub mod lifecycle;
 pub mod machine;
 mod membership;
@@ -255,7 +256,7 @@ impl Node {
             match outcome.map(|decided| (decided.reply, decided.applied_index)) {
                 Ok((Reply::ControlledShutdown(reply), index)) if reply.error_code == 0 => {
                     self.published.wait_for(index).await;
-                    if reply.still_led.is_empty() || !self.has_possible_successor() {
+                    if reply.still_needed == 0 && (reply.still_led.is_empty() || !self.has_possible_successor()) {
                         return;
                     }
                 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use klamm_broker::api::{PartitionRole, PartitionStatus};
 use klamm_broker::controllers::Controllers;
-use klamm_broker::partitions::Partitions;
+use klamm_broker::partitions::{LatencyReporter, Partitions};
 use klamm_broker::published_image::PublishedImage;
 use klamm_controller::{Controller, ControllerClient, Session, SessionError};
 use klamm_metadata_records::requests::controller_reply::Reply;
@@ -26,6 +26,7 @@ use klamm_types::{BrokerEpoch, ClusterId, ErrorCode};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
 
+use crate::latencies::Assessments;
 use crate::lifecycle::directories::DataDirectories;
 use crate::recovered::{enter_directories, optional_id};
 
@@ -65,6 +66,8 @@ pub(crate) struct Membership {
     pub client: ControllerClient,
     pub controllers: Arc<dyn Controllers>,
     pub partitions: Partitions,
+    pub reporter: LatencyReporter,
+    pub assessments: Assessments,
     pub published: PublishedImage,
     pub directories: DataDirectories,
     /// The first registration. Later ones update its epochs and log ends.
@@ -164,7 +167,7 @@ impl Membership {
     async fn wait_until_roles_end(&mut self, epoch: BrokerEpoch) {
         let mut published = self.published.watch();
         let deadline = Instant::now() + SESSION_DEADLINE;
-        while self.heartbeat(epoch).ready {
+        while self.is_registered_as(epoch) {
             if !matches!(timeout_at(deadline, published.changed()).await, Ok(Ok(()))) {
                 tracing::warn!("registering again, although the metadata still show the refused registration");
                 return;
@@ -280,6 +283,7 @@ impl Membership {
         let mut beat = interval(HEARTBEAT_INTERVAL);
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut published = self.published.watch();
+        let mut due = Instant::now();
         loop {
             tokio::select! {
                 _ = beat.tick() => {}
@@ -291,6 +295,7 @@ impl Membership {
                 next = session.next() => match next {
                     Ok(reply) => {
                         self.standing.send_modify(|standing| standing.fenced = reply.fenced);
+                        self.assessments.keep(reply.assessment);
                         continue;
                     }
                     Err(end) => {
@@ -299,7 +304,14 @@ impl Membership {
                     }
                 },
             }
-            let sent = tokio::time::timeout(HEARTBEAT_TIMEOUT, session.heartbeat(self.heartbeat(epoch))).await;
+            let heartbeat = SessionHeartbeat {
+                applied_index: self.published.image().applied_index(),
+                ready: self.is_registered_as(epoch),
+                report: Some(self.reporter.report(due.elapsed())),
+            };
+            let sent = tokio::time::timeout(HEARTBEAT_TIMEOUT, session.heartbeat(heartbeat)).await;
+            // Waiting for the stream is no pause of this process.
+            due = Instant::now() + HEARTBEAT_INTERVAL;
             if !matches!(sent, Ok(Ok(()))) {
                 tracing::info!("a heartbeat could not be sent; looking for the active controller");
                 return SessionOver::Again;
@@ -307,13 +319,10 @@ impl Membership {
         }
     }
 
-    fn heartbeat(&self, epoch: BrokerEpoch) -> SessionHeartbeat {
+    fn is_registered_as(&self, epoch: BrokerEpoch) -> bool {
         let image = self.published.image();
         let own = image.broker(klamm_types::NodeId(self.registration.broker));
-        SessionHeartbeat {
-            applied_index: image.applied_index(),
-            ready: own.is_some_and(|broker| broker.epoch == epoch),
-        }
+        own.is_some_and(|broker| broker.epoch == epoch)
     }
 }
 

@@ -130,6 +130,7 @@ pub fn definitions() -> Vec<&'static Definition> {
         .chain(crate::clocks::DEFINITIONS)
         .chain(share_group_metrics::DEFINITIONS)
         .chain(storage_metrics::DEFINITIONS)
+        .chain(crate::latencies::DEFINITIONS)
         .chain(crate::machine::metrics::DEFINITIONS)
         .copied()
         .chain(counted)
@@ -160,6 +161,7 @@ impl Node {
         families.extend(found.iter().flat_map(room));
         if let Some(broker) = &self.broker {
             families.push(gauge(&FENCED, u64::from(!image.is_alive(self.id))));
+            families.extend(broker.backend.assessments.families(&image, self.id));
             families.extend(broker.partitions.validation().violations.family(&image));
             families.extend(storage_metrics::of_broker(&image, self.id, &broker.partitions));
             let asked = tokio::time::timeout(ANSWER_MAX, broker.partitions.statuses());

@@ -1,5 +1,7 @@
 //! Starts a node, part by part.
 
+mod broker;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,11 +10,10 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use klamm_broker::controllers::Controllers;
-use klamm_broker::coordinator::{self, Coordinators, Started};
+use klamm_broker::coordinator::Started;
 use klamm_broker::grpc::kafka::FrontEnd;
 use klamm_broker::grpc::{self, NodeTls};
 use klamm_broker::partitions::{Partitions, PartitionsConfig, RecoveryReports};
-use klamm_broker::producer_ids::ProducerIds;
 use klamm_broker::published_image::PublishedImage;
 use klamm_broker::services::data_routes;
 use klamm_broker::space::{self, Space};
@@ -20,10 +21,7 @@ use klamm_broker::tier::Tier;
 use klamm_bucket::Buckets;
 use klamm_controller::{Controller, ControllerClient, ControllerConfig, Timing};
 use klamm_log::RealDisk;
-use klamm_metadata::feature::{self, METADATA_LEVEL_MAX, supported};
-use klamm_metadata_records::id_bytes;
-use klamm_metadata_records::metadata::Listener;
-use klamm_metadata_records::requests::RegisterBrokerRequest;
+use klamm_metadata::feature::{self, METADATA_LEVEL_MAX};
 use klamm_replication::Limits;
 use klamm_trace::Tracer;
 use klamm_transport::{IdentityService, NodeIdentity};
@@ -33,22 +31,16 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tonic::service::Routes;
 
-use super::backend::NodeBackend;
 use super::clocks::Clocks;
 use super::copy::MetadataCopy;
 use super::images;
 use super::inside::Inside;
-use super::membership::{Membership, Standing};
 use super::quorum_port::QuorumPort;
 use super::reachability::Reachability;
-use super::recovered;
 use super::setup::{Progress, Setup};
 use super::shared_metrics::MetricsService;
-use super::{
-    AdvertisedListener, Broker, Clients, ClusterName, Node, Runtimes, StartError, controller_requests, suspects,
-};
+use super::{AdvertisedListener, Clients, ClusterName, Node, Runtimes, StartError};
 use crate::config::{NodeConfig, Role};
-use crate::disk_reports::DiskReports;
 use crate::lifecycle::directories::DataDirectories;
 use crate::lifecycle::foreign::check_standalone;
 
@@ -385,116 +377,6 @@ impl Starting {
                 let reason = failed.await;
                 failure.send_replace(Some(format!("the controller: {reason}")));
             });
-        }
-    }
-
-    fn start_broker(
-        &self,
-        partitions: Partitions,
-        report: &RecoveryReports,
-        directories: DataDirectories,
-        parts: Parts,
-    ) -> Broker {
-        let id = NodeId(self.config.node_id);
-        let (epoch_sender, epoch) = watch::channel(BrokerEpoch::NONE);
-        let (standing_sender, standing) = watch::channel(Standing {
-            fenced: true,
-            ..Standing::default()
-        });
-        let (goodbye, goodbye_wish) = oneshot::channel();
-        let membership = Membership {
-            controller: parts.controller.clone(),
-            client: parts.client.clone(),
-            controllers: parts.controllers.clone(),
-            partitions: partitions.clone(),
-            published: parts.published.clone(),
-            registration: self.registration(report, &directories),
-            directories,
-            epoch: epoch_sender,
-            standing: standing_sender,
-            goodbye: goodbye_wish,
-        };
-        let failure = self.failure.clone();
-        tokio::spawn(async move {
-            if let Err(error) = membership.run().await {
-                failure.send_replace(Some(error.to_string()));
-            }
-        });
-        let requests = controller_requests::carry(id, epoch.clone(), partitions.clone(), parts.controllers.clone());
-        tokio::spawn(requests);
-        let reports = DiskReports {
-            node: id,
-            epoch: epoch.clone(),
-            partitions: partitions.clone(),
-            published: parts.published.clone(),
-            controllers: parts.controllers.clone(),
-        };
-        reports.start(&self.config, self.failure.clone());
-        partitions.start_tier(parts.controllers.clone(), parts.published.watch());
-        let producer_ids = ProducerIds::start(id, epoch.clone(), parts.controllers.clone());
-        let coordinators = self.start_coordinators(&partitions, &parts, &producer_ids);
-        tokio::spawn(suspects::carry(partitions.clone(), parts.client.clone()));
-        let backend = NodeBackend {
-            mirrors: Default::default(),
-            clocks: Arc::clone(&self.clocks),
-            identity: self.identity.clone(),
-            cluster_name: self.cluster_name.clone(),
-            config: self.config.clone(),
-            partitions: partitions.clone(),
-            controllers: parts.controllers,
-            client: parts.client.clone(),
-            published: parts.published,
-            producer_ids,
-            coordinators,
-            tracer: self.tracer.clone(),
-        };
-        Broker {
-            partitions,
-            backend: Arc::new(backend),
-            epoch,
-            standing,
-            goodbye: parking_lot::Mutex::new(Some(goodbye)),
-        }
-    }
-
-    fn start_coordinators(&self, partitions: &Partitions, parts: &Parts, producer_ids: &ProducerIds) -> Coordinators {
-        let coordinators = Coordinators::start(coordinator::Parts {
-            node: NodeId(self.config.node_id),
-            config: self.config.coordinator_config(),
-            partitions: partitions.clone(),
-            published: parts.published.clone(),
-            controllers: parts.controllers.clone(),
-            producer_ids: producer_ids.clone(),
-            data_runtime: self.runtimes.data.first().clone(),
-        });
-        // The cell is empty: a node starts one broker.
-        let _ = parts.coordinators.set(coordinators.clone());
-        coordinators
-    }
-
-    fn registration(&self, report: &RecoveryReports, directories: &DataDirectories) -> RegisterBrokerRequest {
-        let http_port = self
-            .config
-            .http_bind
-            .rsplit(':')
-            .next()
-            .and_then(|port| port.parse().ok());
-        let listeners = self.listeners.iter().map(|listener| Listener {
-            name: listener.name.clone(),
-            host: listener.host.clone(),
-            port: u32::from(listener.port),
-        });
-        RegisterBrokerRequest {
-            broker: self.config.node_id,
-            incarnation: id_bytes(self.identity.incarnation().as_bytes()),
-            listeners: listeners.collect(),
-            grpc_address: self.config.grpc_address(),
-            http_port: http_port.unwrap_or(0),
-            rack: self.config.rack.clone(),
-            boot_id: self.boot_id.clone(),
-            features: supported(),
-            bucket_url: self.config.bucket_url.as_ref().map(ToString::to_string),
-            ..recovered::logs(report, directories)
         }
     }
 }

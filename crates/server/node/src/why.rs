@@ -33,6 +33,9 @@ pub struct Answer {
     /// `entries`, because older commands reject an unknown kind of entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub decisions: Vec<Entry>,
+    /// A sentence about each slow or demoted broker that the answer concerns.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<String>,
 }
 
 /// A node's answer about a group.
@@ -134,7 +137,18 @@ impl Node {
     pub fn why_topic(&self, topic: &str, partition: Option<i32>, max: usize) -> Result<Answer, Unanswered> {
         let image = self.published.image();
         let entries = of_topic(&image, topic, partition, max)?;
-        Ok(self.answer(&image, entries))
+        let states = image
+            .topic_by_name(topic)
+            .into_iter()
+            .flat_map(|topic| &topic.partitions);
+        let asked = (0..)
+            .zip(states)
+            .filter(|(number, _)| partition.is_none_or(|asked| asked == *number));
+        let has_replica = |broker| asked.clone().any(|(_, state)| state.replicas.contains(&broker));
+        Ok(Answer {
+            notices: self.notices(&image, has_replica),
+            ..self.answer(&image, entries)
+        })
     }
 
     /// The changes in the state of all brokers, and of the active controller.
@@ -145,6 +159,7 @@ impl Node {
         }
         Ok(Answer {
             decisions: image.plan_decisions().map(decision_entry).collect(),
+            notices: self.notices(&image, |_| true),
             ..self.answer(&image, of_cluster(&image, max))
         })
     }
@@ -171,6 +186,13 @@ impl Node {
         })
     }
 
+    fn notices(&self, image: &Image, is_concerned: impl Fn(NodeId) -> bool) -> Vec<String> {
+        let all = self.broker.iter().flat_map(|own| own.backend.assessments.health(image));
+        all.filter(|health| !health.summary.is_empty() && is_concerned(health.broker))
+            .map(|health| format!("broker {} {}", health.broker, health.summary))
+            .collect()
+    }
+
     fn answer(&self, image: &Image, newest: Newest) -> Answer {
         let (entries, left_out) = newest.finish();
         Answer {
@@ -181,6 +203,7 @@ impl Node {
             entries,
             left_out,
             decisions: Vec::new(),
+            notices: Vec::new(),
         }
     }
 }

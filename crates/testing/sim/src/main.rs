@@ -100,6 +100,9 @@ struct Arguments {
     /// Turn old copies of disks and folders on or off. By default, about one seed in twenty has them.
     #[arg(long, value_enum)]
     old_copies: Option<Switch>,
+    /// Turn the demotion of brokers on or off. By default, one seed in six has it.
+    #[arg(long, value_enum)]
+    demotions: Option<Switch>,
     /// Turn several data threads per broker on or off. By default, one seed in three has them.
     #[arg(long, value_enum)]
     data_threads: Option<Switch>,
@@ -148,6 +151,7 @@ impl Arguments {
             passing_faults: self.passing_faults,
             corruption: self.corruption,
             old_copies: self.old_copies,
+            demotions: self.demotions,
             threads: self.data_threads,
             #[cfg(debug_assertions)]
             bug: self.bug()?,
@@ -185,6 +189,7 @@ impl Arguments {
             ("passing-faults", self.passing_faults),
             ("corruption", self.corruption),
             ("old-copies", self.old_copies),
+            ("demotions", self.demotions),
             ("data-threads", self.data_threads),
         ] {
             match switch {

@@ -188,6 +188,7 @@ fn hunt(bug: Bug) -> Caught {
         corruption: only_for(&[Bug::TakeAbsenceForDeletion, Bug::TrustAbortIndex]),
         old_copies: only_for(&[Bug::TrustOldSnapshot]),
         passing_faults: Some(Switch::Off),
+        demotions: Some(Switch::Off),
         ..Options::default()
     };
     let mut caught = Caught {

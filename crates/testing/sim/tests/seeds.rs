@@ -146,6 +146,22 @@ fn old_copies_and_lost_folders_lose_no_records() {
 }
 
 #[test]
+fn demotions_lose_no_records() {
+    let options = Options {
+        demotions: Some(Switch::On),
+        ..Options::default()
+    };
+    for outcome in outcomes(0..3, options) {
+        assert_eq!(
+            outcome.violation, None,
+            "seed {} with --demotions on",
+            outcome.plan.seed
+        );
+        assert!(outcome.counts.demotions > 0);
+    }
+}
+
+#[test]
 fn passing_faults_need_no_restart() {
     let options = Options {
         passing_faults: Some(Switch::On),

@@ -29,6 +29,11 @@ pub(super) async fn check_bucket(admin: &Admin, broker: NodeId) -> Option<Findin
             cause: RequestError::Unsupported { .. },
             ..
         }) => None,
+        // A broker that has gone silent says nothing about its bucket, and may have none.
+        Err(AdminError::Request {
+            cause: RequestError::Connect(_) | RequestError::UnknownBroker { .. },
+            ..
+        }) => None,
         // The check of the disks has already reported the missing permission.
         Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => None,
         Err(error) => {

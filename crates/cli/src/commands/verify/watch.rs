@@ -230,6 +230,7 @@ mod tests {
             },
         };
         Answer {
+            notices: Vec::new(),
             cluster_id: None,
             node_id: 1,
             applied_index: 9,

@@ -1,5 +1,6 @@
 //! The table of broker settings that can be changed at run time, for one broker or for all.
 
+use super::demotion::{DEMOTED, SCOPES};
 use super::table::{Bounds, INT, Kind, POSITIVE};
 use super::tuning_table::TUNING_SETTINGS;
 
@@ -90,6 +91,13 @@ pub const BROKER_SETTINGS: &[BrokerSetting] = &[
         "group.streams.assignment.interval.ms",
         Kind::Int,
         Bounds::Range(0, 15_000),
+    ),
+    dynamic_only(
+        DEMOTED,
+        Kind::String,
+        Bounds::OneOf(SCOPES),
+        "What `klamm cluster demote` has taken from the broker: its leaderships, or also its places in the ISRs. \
+         Deleting the setting also ends an automatic demotion. Only for a single broker.",
     ),
     dynamic_only(
         LEADER_THROTTLED_RATE,

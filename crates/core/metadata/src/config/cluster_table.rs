@@ -1,6 +1,7 @@
 //! The table of cluster settings that are not defaults for topics.
 
 use super::backoff;
+use super::demotion::{ACTIONS, DEMOTED, DEMOTION_LAG, SLOW_BROKER_ACTION};
 use super::group_table::{BACKOFFS, DELIVERY_COUNTS, LOCK_DURATIONS, RECORD_LOCKS, STANDBY_COUNTS};
 use super::replication::{PRODUCER_EXPIRATION, SHARE_FACTOR, SHARE_MIN_ISR, TRANSACTIONS_MIN_ISR};
 use super::streams::{STANDBYS, STANDBYS_MAX};
@@ -17,8 +18,8 @@ pub(super) const ELECTION_WAIT: &str = "klamm.election.wait.ms";
 pub(super) const DELETED_RETENTION: &str = "klamm.deleted.topic.retention.ms";
 pub(super) const DELETED_PARTITIONS_MAX: &str = "klamm.deleted.topic.max.partitions";
 
-/// Whether a setting keeps its value when a legacy AlterConfigs request omits it. Resetting these settings can lose data,
-/// and tools that were written for Kafka never name them.
+/// Whether a setting keeps its value when a legacy AlterConfigs request omits it. Resetting these settings can lose data
+/// or move leaders, and tools that were written for Kafka never name them.
 pub fn survives_replacement(name: &str) -> bool {
     matches!(
         name,
@@ -29,6 +30,8 @@ pub fn survives_replacement(name: &str) -> bool {
             | DELETED_PARTITIONS_MAX
             | BACKUP_MAX_LOSS
             | BACKUP_RETENTION
+            | DEMOTED
+            | SLOW_BROKER_ACTION
     )
 }
 
@@ -260,6 +263,14 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
          makes deletions final. The default is 0 in clusters that were created below metadata level 9.",
     ),
     cluster(
+        DEMOTION_LAG,
+        Kind::Long,
+        "5000",
+        Bounds::ValueOrRange(-1, 1000, INT),
+        "How far a demoted replica outside the ISR may lag before producers are slowed to its pace. If another replica \
+         fails, writes pause for about this long at most. With -1, the lag and that pause have no bound.",
+    ),
+    cluster(
         ELECTION_WAIT,
         Kind::Long,
         "30000",
@@ -329,6 +340,14 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         Bounds::Any,
         "Whether to refuse deleting _schemas, deleting its records, adding partitions to it \
          and changing its cleanup.policy away from compact.",
+    ),
+    cluster(
+        SLOW_BROKER_ACTION,
+        Kind::String,
+        "demote",
+        Bounds::OneOf(ACTIONS),
+        "What the controller does about one slow, blocked or flapping broker. With demote-leaders, the broker stays in \
+         its ISRs. The default is report in clusters that were created below metadata level 11.",
     ),
     cluster(
         "num.partitions",

@@ -190,12 +190,13 @@ impl Image {
         cluster(self, DELETED_PARTITIONS_MAX)
     }
 
-    /// The value of a cluster setting that nobody has set. An upgrade must not start to keep deleted data.
+    /// The value of a cluster setting that nobody has set. An upgrade must not start to keep deleted data, or to demote
+    /// brokers.
     pub(super) fn built_in_default(&self, setting: &table::ClusterSetting) -> &'static str {
-        if setting.name == DELETED_RETENTION && self.first_level().is_none() {
-            "0"
-        } else {
-            setting.default
+        match setting.name {
+            DELETED_RETENTION if self.first_level().is_none() => "0",
+            super::SLOW_BROKER_ACTION if self.first_level() < Some(crate::feature::DEMOTION_LEVEL) => "report",
+            _ => setting.default,
         }
     }
 

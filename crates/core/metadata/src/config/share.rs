@@ -127,6 +127,7 @@ impl Image {
             .filter(|_| prefixes.iter().any(|prefix| name.starts_with(prefix)))
             .or_else(|| self.lacks_streams_setting(name))
             .or_else(|| self.lacks_replication_setting(name))
+            .or_else(|| self.lacks_demotion_setting(name))
     }
 
     /// Refuses a group's value outside the cluster's `group.share.min.*` and `group.share.max.*`.

@@ -8,13 +8,14 @@ use std::time::Duration;
 use klamm_metadata_records::Message;
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{MetadataBatch, NoOp};
-use klamm_metadata_records::requests::ControllerReply;
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
+use klamm_metadata_records::requests::{Assessment, ControllerReply};
 use klamm_types::{ErrorCode, Moment};
 
 use super::election_waits::ElectionWaits;
 use super::sessions::Sessions;
+use super::slow_brokers::SlowBrokers;
 use super::take_up::{Answer, TakeUp, is_read_back};
 use super::{Effect, Event, Outcome, ProposalId, RequestId, Settings, Step, Stop};
 use crate::decide::{self, Balance, Elected, Overlay};
@@ -41,6 +42,7 @@ pub(super) struct ActiveController {
     /// The last proposal failed. The next one waits for a tick, to avoid a busy loop.
     held: bool,
     sessions: Sessions,
+    slow_brokers: SlowBrokers,
     take_up: TakeUp,
     election_waits: ElectionWaits,
     next_balance: Option<Moment>,
@@ -105,6 +107,7 @@ impl ActiveController {
             unsettled: false,
             held: false,
             sessions: Sessions::default(),
+            slow_brokers: SlowBrokers::default(),
             take_up: TakeUp::default(),
             election_waits: ElectionWaits::default(),
             next_balance: None,
@@ -124,6 +127,10 @@ impl ActiveController {
 
     pub fn restart_waits(&mut self, now: Moment) {
         self.sessions.restart_waits(now);
+    }
+
+    pub fn assessment(&self) -> Option<(Moment, &Assessment)> {
+        self.slow_brokers.assessment()
     }
 
     /// Handles a new image: this controller may now be fully active, and there may be new registrations and fences.
@@ -151,6 +158,11 @@ impl ActiveController {
                 self.sessions.opened(step, session, hello, self.phase == Phase::Leading);
             }
             Event::SessionHeartbeat { session, heartbeat } => self.sessions.heartbeat(step, session, heartbeat),
+            Event::SessionReport { session, report } => {
+                if let Some(broker) = self.sessions.broker_of(session) {
+                    self.slow_brokers.report(step.now.moment, broker, &report);
+                }
+            }
             Event::SessionClosed { session, how } => self.sessions.closed(step, session, how),
             Event::ProbeAnswered { probe, answer } => self.sessions.probe_answered(step, probe, answer),
             Event::FollowerHint { broker, broker_epoch } => self.sessions.hint(step, broker, broker_epoch),
@@ -202,6 +214,7 @@ impl ActiveController {
         }
         if self.is_leading() {
             self.sessions.judge_time_outs(step);
+            self.slow_brokers.tick(step);
         }
     }
 
@@ -279,6 +292,7 @@ impl ActiveController {
         self.sessions.decide(step, &mut overlay);
         let replies = self.decide_queue(step, &mut overlay);
         self.election_waits.check(step, &mut overlay);
+        self.slow_brokers.decide(step, &mut overlay);
         self.balance(step, &mut overlay);
         self.raise_replication(step, &mut overlay);
         if self.ticked && self.next_purge <= step.now.moment {
@@ -341,7 +355,8 @@ impl ActiveController {
             imbalance_percent: step.settings.balance_imbalance_percent,
             moves_max: step.settings.balance_moves_max,
         };
-        let moved = decide::balance_leaders(overlay, balance, |broker| self.sessions.is_new(step, broker));
+        let must_wait = |broker| self.sessions.is_new(step, broker) || self.slow_brokers.is_returning(broker);
+        let moved = decide::balance_leaders(overlay, balance, must_wait);
         if moved > 0 {
             tracing::info!(moved, "moving leadership back to the preferred replicas");
         }

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use klamm_metadata_records::metadata::MetadataBatch;
-use klamm_metadata_records::requests::ControllerReply;
 use klamm_metadata_records::requests::controller_request::Request;
+use klamm_metadata_records::requests::{ControllerReply, LatencyReport};
 use klamm_types::{BrokerEpoch, ClusterId, ErrorCode, Incarnation, Moment, NodeId, Timestamp};
 
 use crate::decide::Elected;
@@ -82,6 +82,11 @@ pub enum Event {
     SessionOpened { session: SessionId, hello: Hello },
     /// A heartbeat of an open session.
     SessionHeartbeat { session: SessionId, heartbeat: Heartbeat },
+    /// The measurements that came with a heartbeat.
+    SessionReport {
+        session: SessionId,
+        report: Box<LatencyReport>,
+    },
     /// The stream of a session has ended. Also sent for sessions that the core ended; those events are ignored.
     SessionClosed { session: SessionId, how: Closed },
     /// The result of an [`Effect::Probe`].
@@ -118,7 +123,8 @@ pub struct Hello {
 pub struct Heartbeat {
     /// The last metadata entry that the broker has applied.
     pub applied_index: u64,
-    /// The broker has stored its epoch and flushed, and its image contains its own registration.
+    /// The broker has stored its epoch and flushed, its image contains its own registration, and none of its data
+    /// threads is blocked.
     pub ready: bool,
 }
 

@@ -15,9 +15,11 @@
 //! Every controller, leading or not, gets all applied entries. This code does no I/O and reads no clock.
 
 mod active_controller;
+mod blocked_brokers;
 mod election_waits;
 mod events;
 mod sessions;
+mod slow_brokers;
 mod take_up;
 #[cfg(test)]
 mod tests;
@@ -26,6 +28,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_metadata_records::metadata::MetadataBatch;
+use klamm_metadata_records::requests::Assessment;
 use klamm_types::{ClusterId, ErrorCode, Moment, NodeId};
 
 pub use events::{
@@ -77,6 +80,10 @@ pub struct Settings {
     pub balance_imbalance_percent: u32,
     /// How many leaders one such entry may move.
     pub balance_moves_max: usize,
+    /// How long a demoted broker must be healthy before it is trusted again. Each relapse doubles this time.
+    pub probation: Duration,
+    /// A broker flaps if its session times out twice within this time, or three times within five times as long.
+    pub flapping_window: Duration,
     /// The cluster id for an empty quorum; random if not given.
     pub cluster_id: Option<ClusterId>,
     /// The metadata level for an empty quorum. Only tests begin with a lower one than the highest.
@@ -98,6 +105,8 @@ impl Default for Settings {
             balance_delay: Duration::from_secs(60),
             balance_imbalance_percent: 10,
             balance_moves_max: 1_000,
+            probation: Duration::from_secs(60),
+            flapping_window: Duration::from_secs(60),
             cluster_id: None,
             first_level: METADATA_LEVEL_MAX,
         }
@@ -192,6 +201,11 @@ impl Controller {
     /// Whether this controller decides requests now.
     pub fn is_active(&self) -> bool {
         self.active.as_ref().is_some_and(ActiveController::is_leading)
+    }
+
+    /// The brokers' latencies in the last seconds, and when they were assessed.
+    pub fn assessment(&self) -> Option<(Moment, &Assessment)> {
+        self.active.as_ref()?.assessment()
     }
 
     pub fn settings(&self) -> &Settings {

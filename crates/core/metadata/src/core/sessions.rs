@@ -9,6 +9,8 @@
 //! A broker that was fenced because of a probe but proves to be alive is unfenced without a restart. After that only
 //! timeouts count against it for a while, because its address gives wrong answers.
 
+mod validate;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -18,7 +20,7 @@ use klamm_types::{BrokerEpoch, ErrorCode, Moment, NodeId, Timestamp};
 
 use super::{Closed, Effect, Heartbeat, Hello, Now, ProbeAnswer, ProbeId, ProbeTarget, SessionId, Step};
 use crate::decide::{Claim, Ended, Fence, Overlay, fence, unfence};
-use crate::image::{BrokerState, Image, Violation};
+use crate::image::{BrokerState, Image};
 
 /// The state of the sessions of all registered brokers.
 #[derive(Debug, Default)]
@@ -449,34 +451,12 @@ impl Sessions {
         }
     }
 
-    pub fn validate(&self, image: &Image) -> Result<(), Violation> {
-        let violation = |broker: NodeId, what| {
-            Err(Violation {
-                place: format!("session of broker {broker}"),
-                what,
-            })
-        };
-        for (&session, broker) in &self.by_session {
-            if self.brokers.get(broker).and_then(|standing| standing.session) != Some(session) {
-                return violation(*broker, "a session belongs to the broker that has it");
-            }
-        }
-        for (&id, standing) in &self.brokers {
-            if image.broker(id).map(|state| state.epoch) != Some(standing.epoch) {
-                return violation(id, "the state belongs to the current registration");
-            }
-            if standing
-                .session
-                .is_some_and(|session| !self.by_session.contains_key(&session))
-            {
-                return violation(id, "an open session is in the index");
-            }
-        }
-        Ok(())
+    pub fn broker_of(&self, session: SessionId) -> Option<NodeId> {
+        self.by_session.get(&session).copied()
     }
 }
 
-fn session_time_out(image: &Image) -> Duration {
+pub(super) fn session_time_out(image: &Image) -> Duration {
     let millis = image.cluster_config().broker_session_timeout_ms;
     Duration::from_millis(u64::from(millis.unsigned_abs()))
 }

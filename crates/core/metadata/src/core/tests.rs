@@ -4,6 +4,7 @@
 mod harness;
 mod requests;
 mod sessions;
+mod slow_brokers;
 
 use klamm_types::NodeId;
 use rand::rngs::StdRng;

@@ -6,8 +6,8 @@ use klamm_types::{ErrorCode, NodeId};
 
 use super::overlay::{Overlay, Refusal};
 use crate::config::{
-    CLEANER_RATE, CONSUMER_ASSIGNMENT_INTERVAL, CORDONED_LOG_DIRS, SettingError, broker_setting, broker_settings,
-    check_broker_setting, check_cluster_default, cluster_names, cluster_setting, suggest,
+    CLEANER_RATE, CONSUMER_ASSIGNMENT_INTERVAL, CORDONED_LOG_DIRS, DEMOTED, SettingError, broker_setting,
+    broker_settings, check_broker_setting, check_cluster_default, cluster_names, cluster_setting, suggest,
 };
 use crate::feature::{LOG_REPORTS_LEVEL, SAFEGUARDS_LEVEL};
 use crate::image::{Image, Resource, config_message, is_same_path};
@@ -48,7 +48,7 @@ pub(super) fn check(image: &Image, resource: &Resource, name: &str, value: &str)
             ErrorCode::BrokerIdNotRegistered,
             format!("broker {id} is not registered"),
         )),
-        Resource::ClusterDefaults if setting.name == CORDONED_LOG_DIRS => {
+        Resource::ClusterDefaults if matches!(setting.name, CORDONED_LOG_DIRS | DEMOTED) => {
             invalid(format!("{name} can only be set for a single broker"))
         }
         Resource::Broker(id) if setting.name == CORDONED_LOG_DIRS => {

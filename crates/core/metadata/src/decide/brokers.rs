@@ -20,7 +20,7 @@ use super::overlay::{Overlay, Refusal, Why, error_fields};
 use super::setup::forget_defaults;
 use super::successors::Successors;
 use super::tiers::{KEY_BYTES_MAX, ensure_generation};
-use crate::image::{Directory, Image, PartitionState, directory_bytes};
+use crate::image::{Directory, Image, PartitionState, Topic, directory_bytes};
 
 /// Writes a change of a registered broker's state. `edit` gets the state as it is.
 pub(super) fn change_broker(overlay: &mut Overlay, broker: NodeId, why: Why<'_>, edit: impl FnOnce(&mut BrokerChange)) {
@@ -110,11 +110,23 @@ pub(super) fn controlled_shutdown(
             });
         }
     }
+    let awaiting = overlay.partitions_where(|topic, state| awaits_demoted(overlay.image(), topic, state, broker));
     ControlledShutdownReply {
         error_code,
         error_message,
         still_led,
+        still_needed: u32::try_from(awaiting.len()).unwrap_or(u32::MAX),
     }
+}
+
+/// Whether the partition keeps its minimum ISR without this broker only once a demoted replica has rejoined.
+fn awaits_demoted(image: &Image, topic: &Topic, state: &PartitionState, broker: NodeId) -> bool {
+    let can_rejoin = |&other: &NodeId| {
+        image.is_replica_demoted(state, other) && image.may_replica_lead(state, other) && !state.isr.contains(&other)
+    };
+    state.isr.contains(&broker)
+        && state.replicas.iter().any(can_rejoin)
+        && state.isr.len() <= image.effective_min_isr(topic, state)
 }
 
 fn relieve(overlay: &mut Overlay, broker: NodeId) {

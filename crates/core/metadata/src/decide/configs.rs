@@ -14,7 +14,7 @@ use klamm_types::{ErrorCode, NodeId, TopicId, counted, validate_topic_name};
 
 use super::overlay::{Overlay, Refusal, Why, error_fields, repeated};
 use super::topics::check_unprotected;
-use super::{backups, broker_configs, mirrors, recover, targets, tiers};
+use super::{backups, broker_configs, demotions, mirrors, recover, targets, tiers};
 use crate::config::{
     BACKUP_MAX_LOSS, HIGHEST_SCHEMA_ID, Kind, RECOVERY_HOLD, SCHEMAS_TOPIC, SHARE_MIN_ISR, SettingError,
     TRANSACTIONS_MIN_ISR, broker_setting, check_group_setting, check_group_settings, check_topic_setting,
@@ -100,6 +100,7 @@ pub(super) fn alter(overlay: &mut Overlay, asked: &AlterConfigsResource, replace
     if let Some(before) = before {
         settle_partitions(overlay, &before);
     }
+    demotions::follow_settings(overlay, &resource, |name| names.contains(name));
     if changes_hold {
         recover::elect_waiting(overlay);
     }

@@ -52,6 +52,8 @@ pub(crate) fn elect_preferred(overlay: &mut Overlay, key: TopicPartition) -> Res
     let Some(preferred) = preferred.filter(|&broker| can_take_over(overlay.image(), state, broker)) else {
         let text = if preferred.is_some_and(|broker| overlay.image().is_replica_full(state, broker)) {
             "the preferred replica's disk is full"
+        } else if preferred.is_some_and(|broker| overlay.image().is_demoted(broker)) {
+            "the preferred replica's broker is demoted"
         } else {
             "the preferred replica is not alive or not in sync"
         };
@@ -70,8 +72,11 @@ pub(crate) fn elect_preferred(overlay: &mut Overlay, key: TopicPartition) -> Res
     Ok(())
 }
 
-fn can_take_over(image: &Image, state: &PartitionState, broker: NodeId) -> bool {
-    state.isr.contains(&broker) && image.may_lead(broker) && !image.is_replica_full(state, broker)
+pub(super) fn can_take_over(image: &Image, state: &PartitionState, broker: NodeId) -> bool {
+    state.isr.contains(&broker)
+        && image.may_lead(broker)
+        && !image.is_replica_full(state, broker)
+        && !image.is_demoted(broker)
 }
 
 /// When leadership moves back to preferred leaders without a request.

@@ -1,10 +1,11 @@
 //! One change of one partition: turns the requested changes into the complete new leadership and its record.
 //!
 //! The rules, in the order in which they are applied:
-//! * **ISR**: the one that the caller asks for, without disqualified replicas.
+//! * **ISR**: the one that the caller asks for, without disqualified replicas, and without the demoted ones that it
+//!   does not need.
 //! * **Leader**: stays if it may. Otherwise the first replica in the ISR that may lead, then the first in the ELR, then
-//!   (see [`Draft::elect_with_loss`]) one that may have lost records, then none. A broker with a full disk
-//!   leads only if no other ISR member can. An ELR member that has restarted must win a comparison of the logs.
+//!   (see [`Draft::elect_with_loss`]) one that may have lost records, then none. A demoted broker, or one with a
+//!   full disk, leads only if no other ISR member can. An ELR member that has restarted must win a comparison of the logs.
 //! * **ELR** (KIP-966): empty while the ISR has its minimum size. Below the minimum the high watermark does not move,
 //!   so replicas that leave the ISR still hold every committed record and stay eligible, unless they are disqualified.
 //! * **Epochs**: the leader epoch grows with each change of leader and whenever the leader is deposed, even if the same
@@ -158,6 +159,7 @@ impl Draft {
             new.isr.push(leader);
             self.settle_elr(old, &mut new, min_isr);
         }
+        image.leave_out_demoted(&mut new, min_isr);
         settle_contenders(self, &mut new);
         if new.leader.is_some() && new.isr != old.isr {
             new.reported_logs.clear();
@@ -273,7 +275,8 @@ impl Draft {
         let has_space = |broker: &NodeId| {
             in_isr(broker) && self.may_lead(image, new, *broker) && !image.is_replica_full(new, *broker)
         };
-        if let Some(leader) = stays.iter().chain(&new.replicas).copied().find(has_space) {
+        let with_space = stays.iter().chain(&new.replicas).copied().filter(has_space);
+        if let Some(leader) = with_space.min_by_key(|&broker| image.is_demoted(broker)) {
             return Elected::Clean(Some(leader));
         }
         if let Some(leader) = stays.filter(|&leader| self.may_lead(image, new, leader)) {

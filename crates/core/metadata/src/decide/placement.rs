@@ -261,7 +261,7 @@ fn refuse_list(what: &str) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, text))
 }
 
-/// A new partition. All live replicas are in sync, because all logs are empty. The first with disk space leads.
+/// A new partition. All live replicas are in sync, because all logs are empty. The first sound one leads.
 ///
 /// Nothing is committed while the ISR is below its minimum, so the replicas that are down then start in the ELR.
 pub(super) fn new_partition(overlay: &mut Overlay, topic: &str, replicas: Vec<NodeId>) -> PartitionState {
@@ -275,11 +275,14 @@ pub(super) fn new_partition(overlay: &mut Overlay, topic: &str, replicas: Vec<No
     let image = overlay.image();
     let registered = state.replicas.iter().filter(|&&id| image.broker(id).is_some());
     let (isr, others): (Vec<NodeId>, Vec<NodeId>) = registered.partition(|&&id| image.may_replica_lead(&state, id));
-    if isr.len() < min_isr_for(image.min_insync_replicas(topic), &state.replicas) {
+    let min_isr = min_isr_for(image.min_insync_replicas(topic), &state.replicas);
+    if isr.len() < min_isr {
         state.elr = others;
     }
-    state.leader = isr.iter().copied().min_by_key(|&id| image.is_replica_full(&state, id));
+    let flaws = |&id: &NodeId| (image.is_replica_full(&state, id), image.is_demoted(id));
+    state.leader = isr.iter().copied().min_by_key(flaws);
     state.isr = isr;
+    image.leave_out_demoted(&mut state, min_isr);
     state
 }
 

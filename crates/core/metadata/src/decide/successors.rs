@@ -35,6 +35,7 @@ impl Successors {
                 && state.isr.contains(&broker)
                 && image.may_lead(broker)
                 && !image.is_replica_full(state, broker)
+                && !image.is_demoted(broker)
         });
         let chosen = *candidates.min_by_key(|&broker| {
             let lacks_history = companion.is_some_and(|history| !history.isr.contains(broker));

@@ -46,6 +46,11 @@ fn random_histories_keep_the_invariants() {
     run_with_seeds(SEEDS, run);
 }
 
+#[test]
+fn demotions_move_leaders_and_keep_enough_replicas() {
+    check_scripts(include_str!("tests/demotions.txt"), World::new, World::run);
+}
+
 fn run(seed: u64) {
     let mut random = StdRng::seed_from_u64(seed);
     let mut world = World::with_brokers(4);
@@ -79,7 +84,7 @@ fn command(random: &mut StdRng, image: &Image) -> String {
         .collect();
     let (place, state) = &places[random.random_range(0..places.len())];
     let fenced = image.broker(NodeId(broker)).is_none_or(|state| state.fenced);
-    match random.random_range(0..25) {
+    match random.random_range(0..27) {
         0..=3 => format!("fence {broker}").replace("fence", if fenced { "unfence" } else { "fence" }),
         4 => {
             let log = format!("log={place}:{}:{}", state.leader_epoch, random.random_range(0..100));
@@ -110,6 +115,10 @@ fn command(random: &mut StdRng, image: &Image) -> String {
         22 => format!("move {place}=cancel"),
         23 if image.is_disk_full(NodeId(broker)) => format!("freed {broker}"),
         23 => format!("full {broker}"),
+        24..=25 => {
+            let scope = ["leaders", "replicas", "-", "-"][random.random_range(0..4)];
+            format!("set broker:{broker} klamm.demoted={scope}")
+        }
         _ => "balance".into(),
     }
 }
@@ -169,6 +178,12 @@ fn check_step(before: &Image, after: &Image, story: &str) {
             assert!(
                 new.partition_epoch > old.partition_epoch,
                 "every change is counted: {story}"
+            );
+        }
+        if new.isr.len() < old.isr.len() && story.contains("klamm.demoted") {
+            assert!(
+                new.isr.len() >= after.effective_min_isr(topic, new).max(2),
+                "a demotion leaves enough replicas: {story}"
             );
         }
         if new.leader.is_none() {

@@ -85,6 +85,12 @@ pub fn broker(id: NodeId, entry: &BrokerEntry) -> String {
         BrokerStep::DiskFreed => format!("broker {id} can lead again: {}", cause()),
         BrokerStep::Stopping | BrokerStep::DiskFull => format!("broker {id} is giving up its leaderships: {}", cause()),
         BrokerStep::DirectoryFailed => format!("broker {id} gets no new replicas in a failed directory: {}", cause()),
+        BrokerStep::Demoted if reason.cause == Cause::Recovered => {
+            format!("broker {id} may rejoin its ISRs: {}", cause())
+        }
+        BrokerStep::Demoted => format!("broker {id} demoted from its leaderships: {}", cause()),
+        BrokerStep::DemotedFromIsrs => format!("broker {id} demoted from its leaderships and ISRs: {}", cause()),
+        BrokerStep::Undemoted => format!("broker {id} is no longer demoted: {}", cause()),
         BrokerStep::Unregistered => format!("broker {id} unregistered: {}", cause()),
         BrokerStep::Unknown => format!("broker {id} changed: {}", cause()),
     }
@@ -163,6 +169,11 @@ fn sentence(cause: Cause, it: &str, its: &str) -> String {
         Cause::MirrorSealing => "the mirror stopped copying to make the topic writable".to_owned(),
         Cause::DirectoryChanged => format!("{its} replica moved to another directory"),
         Cause::TierDisabled => "tiered storage was disabled for the topic".to_owned(),
+        Cause::Blocked => format!("{it} could not answer clients"),
+        Cause::Slow => format!("{it} is much slower than the other brokers"),
+        Cause::OperatorDemotion => format!("an operator demoted {it}"),
+        Cause::Recovered => format!("{it} has recovered"),
+        Cause::OperatorUndemotion => format!("an operator ended {its} demotion"),
         Cause::ControllerElected => "the quorum has a new leader".to_owned(),
     }
 }

@@ -127,6 +127,10 @@ impl Image {
             Record::UnregisterBroker(broker) => self.apply_unregister_broker(broker),
             Record::BrokerChange(change) => self.apply_broker_change(change),
             Record::BrokerEpochFloor(floor) => self.apply_broker_epoch_floor(floor),
+            Record::Demotion(mark) => self
+                .set_demotion(mark)
+                .then_some(())
+                .ok_or(Misfit::Kind("Demotion", "names no registered broker")),
             Record::Topic(topic) => self.apply_topic(topic),
             Record::RenameTopic(topic) => self.apply_rename_topic(topic),
             Record::RemoveTopic(topic) => self.apply_remove_topic(topic),
@@ -247,6 +251,9 @@ impl Image {
             incarnation: Incarnation(uuid("incarnation", &message.incarnation)?),
             fenced: message.fenced,
             disk_full: message.disk_full,
+            demotion: self
+                .broker(NodeId(message.broker))
+                .and_then(BrokerState::demotion_after_restart),
             in_controlled_shutdown: message.in_controlled_shutdown,
             listeners,
             grpc_address: message.grpc_address.clone(),
@@ -403,7 +410,7 @@ impl Image {
         changed.map_err(|what| Misfit::Kind(kind, what))
     }
 
-    fn note_broker(
+    pub(super) fn note_broker(
         &mut self,
         broker: NodeId,
         broker_epoch: BrokerEpoch,

@@ -39,6 +39,8 @@ pub struct BrokerState {
     pub in_controlled_shutdown: bool,
     /// The broker refuses writes for lack of space. It stays in its ISRs, but other members are preferred as leaders.
     pub disk_full: bool,
+    /// The current demotion or the last one. Unlike the rest, it outlasts the registration.
+    pub demotion: Option<schema::Demotion>,
     pub listeners: Vec<Listener>,
     /// host:port of its gRPC server.
     pub grpc_address: String,

@@ -10,6 +10,7 @@ mod comparison;
 mod content;
 mod deleted;
 mod delta;
+mod demotions;
 mod directories;
 mod doubts;
 mod log_reports;

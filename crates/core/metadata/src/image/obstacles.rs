@@ -91,6 +91,11 @@ impl Image {
             )
         } else if self.is_replica_full(state, broker) && state.leader.is_some() {
             (format!("the disk of broker {broker} is full"), FREE_SPACE)
+        } else if self.is_replica_demoted(state, broker) && state.leader.is_some() {
+            (
+                format!("broker {broker} is demoted, and has not caught up yet"),
+                "wait until the demoted broker has caught up",
+            )
         } else if let Some(leader) = state.leader {
             let trouble = if state.reported_end(broker).is_some() {
                 "cannot reach"

@@ -130,6 +130,7 @@ impl Image {
         brokers.sort_by_key(|(_, state)| state.epoch);
         for (id, state) in brokers {
             records.push(record(Record::RegisterBroker(state.to_message(*id))));
+            records.extend(state.demotion.clone().map(Record::Demotion).map(record));
         }
         if self.highest_broker_epoch().0 > 0 {
             records.push(record(Record::BrokerEpochFloor(schema::BrokerEpochFloor {

@@ -262,7 +262,7 @@ fn final_elections(image: &Image, goal: Goal<'_>) -> Vec<TopicPartition> {
         state
             .replicas
             .first()
-            .is_some_and(|&first| state.leader != Some(first) && state.isr.contains(&first))
+            .is_some_and(|&first| state.leader != Some(first) && state.isr.contains(&first) && !image.is_demoted(first))
     });
     misled
         .map(|(topic, partition, _)| TopicPartition {

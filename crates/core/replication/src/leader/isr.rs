@@ -72,6 +72,7 @@ impl Leader {
         let (now, high_watermark) = (ctx.now.moment, ctx.log.high_watermark.into());
         for &node in &self.view.replicas {
             let end = self.candidate_end(ctx, node);
+            let is_urgent = end.is_some() && self.view.demoted.contains(&node) && self.has_stopping_member();
             let Some(peer) = self.peers.get_mut(&node) else {
                 continue;
             };
@@ -84,6 +85,11 @@ impl Leader {
                     peer.pursuit = Some(Box::new(Pursuit::new(now, high_watermark)))
                 }
                 (Some(_), None) => {}
+            }
+            if let Some(pursuit) = peer.pursuit.as_mut().filter(|_| is_urgent) {
+                pursuit
+                    .awaited_until
+                    .get_or_insert(now + self.view.settings.lag_time_max);
             }
         }
     }
@@ -218,10 +224,11 @@ impl Leader {
     fn excuse_overloaded(&mut self, ctx: &Context<'_>) {
         let (now, lag_time_max) = (ctx.now.moment, self.view.settings.lag_time_max);
         let is_overloaded = |&&node: &&NodeId| {
-            !self.lag_samples.reaches(self.level_of(ctx, node)) && self.paces.keeps_pace(now, node, lag_time_max)
+            !self.lag_samples.reaches(self.level_of(ctx, node))
+                && (self.paces.keeps_pace(now, node, lag_time_max) || self.spares(now, node))
         };
         let next_check = |&node: &NodeId| {
-            let times = if self.paces.is_congested(node) {
+            let times = if self.paces.is_congested(node) || self.spares(now, node) {
                 STALL_LAG_FACTOR
             } else {
                 1
@@ -274,6 +281,7 @@ impl Leader {
         let mut consider = |moment: Option<Moment>| {
             deadline = [deadline, moment].into_iter().flatten().min();
         };
+        consider(self.lag_bound_deadline());
         match &self.proposal {
             Some(proposal) => consider(proposal.retry_at),
             None => consider(self.propose_after),
@@ -312,7 +320,7 @@ impl Leader {
     /// The durable log end of a follower that may join the ISR at the high watermark. The follower needs an active broker,
     /// all records from before this leader epoch, the log end of `replica.lag.time.max.ms` ago, and the log start.
     fn candidate_end(&self, ctx: &Context<'_>, node: NodeId) -> Option<Offset> {
-        if node == ctx.me || self.view.isr.contains(&node) {
+        if node == ctx.me || self.view.isr.contains(&node) || self.view.left_out.contains(&node) {
             return None;
         }
         let peer = self.peers.get(&node)?;

@@ -9,6 +9,7 @@ mod deletions;
 mod invalid;
 mod isolation;
 mod isr;
+mod lag_bound;
 mod mirroring;
 pub(crate) mod pace;
 mod peer;
@@ -17,6 +18,7 @@ mod pursuit;
 mod recopy;
 mod subscriptions;
 mod tier;
+mod timing;
 mod verification;
 mod window;
 
@@ -65,6 +67,8 @@ pub(crate) struct Leader {
     excused: BTreeMap<NodeId, Moment>,
     lag_samples: LagSamples,
     paces: Paces,
+    /// The replicas that are timed. An idle partition has none.
+    stopwatches: Vec<timing::Stopwatch>,
     window: Window,
     pub waiting: Waiting,
     verifications: Verifications,
@@ -104,6 +108,7 @@ impl Leader {
             excused: BTreeMap::new(),
             lag_samples: LagSamples::new(now, epoch_start),
             paces: Paces::default(),
+            stopwatches: Vec::new(),
             window: Window::default(),
             waiting: Waiting::default(),
             verifications: Verifications::default(),

@@ -74,7 +74,8 @@ impl Leader {
             }));
         }
         if let SubscribeAnswer::Accepted { .. } = answer {
-            let near_end = in_isr || subscribe.next_offset >= ctx.log.written;
+            let is_demoted = self.view.demoted.contains(&subscribe.follower);
+            let near_end = in_isr || is_demoted || subscribe.next_offset >= ctx.log.written;
             peer.subscription = Some(Subscription {
                 number: subscribe.subscription,
                 broker_epoch: subscribe.broker_epoch,
@@ -146,6 +147,10 @@ impl Leader {
         if let Some(subscription) = subscription.filter(|newest| newest.broker_epoch == receiving.broker_epoch) {
             let before = subscription.receiving.take();
             subscription.receiving = Some(Receiving::noted(before, now, ctx.log.written, lag_time_max));
+            let mut watches = self.stopwatches.iter_mut();
+            if let Some(watch) = watches.find(|watch| watch.node == receiving.follower) {
+                watch.note_advance(now);
+            }
         }
     }
 
@@ -208,7 +213,8 @@ impl Leader {
         let news = (ctx.log.high_watermark, ctx.log.log_start);
         let mut out_of_range = Vec::new();
         for (&follower, peer) in &mut self.peers {
-            let in_isr = self.view.isr.contains(&follower);
+            // A demoted follower's catch-up is never paced, because writes may come to depend on it.
+            let is_urgent = self.view.isr.contains(&follower) || self.view.demoted.contains(&follower);
             let Some(subscription) = &mut peer.subscription else {
                 continue;
             };
@@ -217,7 +223,7 @@ impl Leader {
                 peer.end_subscription(ctx.now.moment);
                 continue;
             }
-            change_lane(subscription, in_isr, ctx.log.written);
+            change_lane(subscription, is_urgent, ctx.log.written);
             let has_more = subscription.sent < ctx.log.written;
             let may_push = !subscription.pushing && subscription.moving_to.is_none() && subscription.credit > 0;
             // The high watermark already waits for a proposed ISR member.
@@ -284,11 +290,11 @@ impl Leader {
 
 /// Each partition uses one lane at a time. It changes lanes when the follower reaches the log end or falls behind, and
 /// only once everything sent on the old lane has arrived.
-fn change_lane(subscription: &mut Subscription, in_isr: bool, written: Offset) {
+fn change_lane(subscription: &mut Subscription, is_urgent: bool, written: Offset) {
     let at_end = subscription.sent >= written;
     match subscription.lane {
-        Lane::CatchUp if at_end || in_isr => subscription.moving_to = Some(Lane::InSync),
-        Lane::InSync if !in_isr && !at_end && subscription.credit <= 0 => {
+        Lane::CatchUp if at_end || is_urgent => subscription.moving_to = Some(Lane::InSync),
+        Lane::InSync if !is_urgent && !at_end && subscription.credit <= 0 => {
             subscription.moving_to = Some(Lane::CatchUp);
         }
         _ => {}

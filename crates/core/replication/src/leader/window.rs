@@ -1,7 +1,8 @@
 //! Backpressure: a leader stays at most `Limits::ahead_bytes_max` ahead of its in-sync replicas.
 //!
 //! While the window is full, the shell holds producers' batches back. A replica that is much slower than the others does
-//! not count, so it falls behind and leaves the ISR instead of throttling the producers.
+//! not count, so it falls behind and leaves the ISR instead of throttling the producers. A demoted
+//! follower has a bound of its own (`lag_bound`).
 
 use std::collections::VecDeque;
 
@@ -42,7 +43,7 @@ impl Window {
     }
 
     /// The average size of the recent records.
-    fn record_bytes(&self, epoch_start: Offset) -> i64 {
+    pub fn record_bytes(&self, epoch_start: Offset) -> i64 {
         let first = self.dropped.unwrap_or(epoch_start);
         let records = self.chunks.back().map_or(0, |(end, _)| end.0 - first.0);
         (self.bytes.cast_signed() / records.max(1)).max(1)
@@ -92,11 +93,13 @@ impl Leader {
                 None => self.paces.forget(node),
             }
         }
+        self.time_replicas(ctx);
         let start = self.window.start(ctx.limits.ahead_bytes_max);
-        self.window.is_full = self.view.isr.iter().any(|&node| {
+        let awaits_member = self.view.isr.iter().any(|&node| {
             self.level_of(ctx, node) < start
                 && !self.late.contains(&node)
-                && self.paces.keeps_pace(now, node, lag_time_max)
+                && (self.paces.keeps_pace(now, node, lag_time_max) || self.spares(now, node))
         });
+        self.window.is_full = self.bound_demoted(ctx) || awaits_member;
     }
 }

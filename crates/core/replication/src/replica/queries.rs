@@ -27,6 +27,19 @@ impl Replica {
         }
     }
 
+    /// Whether [`Replica::share_latencies`] has anything to add. It can become true in any step.
+    pub fn has_latencies(&self) -> bool {
+        matches!(&self.role, RoleState::Leader(leader) if leader.has_latencies())
+    }
+
+    /// Adds the replicas' waits since the last call to `totals`. Call this several times per second while
+    /// [`Replica::has_latencies`].
+    pub fn share_latencies(&mut self, now: Moment, totals: &mut crate::Latencies) {
+        if let RoleState::Leader(leader) = &mut self.role {
+            leader.share_latencies(now, totals);
+        }
+    }
+
     /// False while a leader is too far ahead of its in-sync replicas. The shell then holds producers' batches back.
     pub fn has_room(&self) -> bool {
         match &self.role {

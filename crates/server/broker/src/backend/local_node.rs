@@ -1,6 +1,8 @@
 //! The part of the backend for information about the node itself.
 
 use futures_util::future::BoxFuture;
+use klamm_metadata_records::metadata::{DemotionScope, Symptom};
+use klamm_metadata_records::requests::BrokerLatency;
 use klamm_trace::Tracer;
 use klamm_types::{DirectoryId, NodeId, TopicPartition};
 
@@ -22,6 +24,17 @@ pub trait LocalNode: Send + Sync {
         Vec::new()
     }
 
+    /// Every registered broker's latencies and demotion.
+    fn broker_health(&self) -> Vec<BrokerHealth> {
+        Vec::new()
+    }
+
+    /// Resolves about once per second while this broker's data threads are blocked, and the controller has therefore
+    /// fenced or demoted it.
+    fn strands_clients(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::pending())
+    }
+
     /// The settings of this node's process, in the order of their reference.
     fn node_settings(&self) -> Vec<NodeSetting>;
 
@@ -36,6 +49,22 @@ pub struct NodeClock {
     /// `None` while no majority is known.
     pub skew_ms: Option<i64>,
     pub pauses_expiry: bool,
+}
+
+/// A broker as the controller has last assessed it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct BrokerHealth {
+    pub broker: NodeId,
+    /// `None` for a fenced broker, and while this node has no recent assessment.
+    pub latency: Option<BrokerLatency>,
+    pub is_slow: bool,
+    /// Of the current finding, or else of the automatic demotion.
+    pub symptom: Symptom,
+    pub manual: DemotionScope,
+    pub automatic: DemotionScope,
+    pub is_behind: bool,
+    /// A sentence without its subject; empty for a sound broker.
+    pub summary: String,
 }
 
 /// One setting of this node, as DescribeConfigs shows it.

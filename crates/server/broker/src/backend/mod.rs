@@ -22,7 +22,7 @@ use klamm_types::ErrorCode;
 
 pub use backups::{Backups, ListedPoint};
 pub use groups::{Groups, ShareActivities, ShareActivity};
-pub use local_node::{DataDirectory, LocalNode, NodeClock, NodeSetting, SettingKind, StoredReplica};
+pub use local_node::{BrokerHealth, DataDirectory, LocalNode, NodeClock, NodeSetting, SettingKind, StoredReplica};
 pub use metadata::Metadata;
 pub use mirrors::{BucketChoice, BucketSource, Takeover};
 pub use mirrors::{

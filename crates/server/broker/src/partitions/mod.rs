@@ -13,6 +13,7 @@
 
 mod backup;
 mod directories;
+mod latency_report;
 mod metadata;
 mod read;
 mod recovery_progress;
@@ -65,6 +66,7 @@ pub use klamm_hosting::ImageSource;
 pub use klamm_partition::worker::CompactionHolds;
 pub use klamm_partition::{LastStop, RecoveredReplica, RecoveryReport, is_partition_name};
 pub use klamm_replication::AlterOutcome;
+pub use latency_report::LatencyReporter;
 pub use requests::produce::{CoordinatorTicket, Ticket, Tickets};
 pub use start::{RecoveryReports, StartError};
 pub use state::command::AcceptedAt;

@@ -141,6 +141,7 @@ fn make_shared(
         checks: Checks::start(workers).map_err(StartError::Threads)?,
         validation: Arc::default(),
         slow_log: SlowLog::new(config.slow_request),
+        waits: Default::default(),
         streams: Streams {
             identity: RwLock::default(),
             followers: Followers::default(),

@@ -1,18 +1,20 @@
-//! Transfers the quorum's leadership before a shutdown, and after the leader's removal from the voters.
+//! Transfers the quorum's leadership before a shutdown, after the leader's removal from the voters, and away from a
+//! demoted broker's node.
 
 use std::time::Duration;
 
+use klamm_metadata::Image;
 use openraft::async_runtime::watch::WatchReceiver;
 
 use super::voters::{is_alive, matched};
 use crate::node::Running;
-use crate::raft::Metrics;
+use crate::raft::{Metrics, RaftId};
 
 /// How long a leader waits for another node to take over.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A removed voter stays a learner, and openraft lets a learner go on leading.
-pub fn is_demoted(running: &Running, metrics: &Metrics) -> bool {
+pub fn is_removed(running: &Running, metrics: &Metrics) -> bool {
     let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
     running.leadership().is_some()
         && memberships
@@ -20,15 +22,34 @@ pub fn is_demoted(running: &Running, metrics: &Metrics) -> bool {
             .all(|members| members.voter_ids().all(|id| id != running.raft_id))
 }
 
-/// Transfers the leadership to the live voter with the longest log.
-pub async fn hand_over(running: &Running) {
+/// Whether this node leads the quorum although its broker is demoted, and a sound voter could take over.
+pub fn should_yield(running: &Running, metrics: &Metrics, image: &Image) -> bool {
+    let is_demoted = |id| is_demoted(running, image, id);
+    running.leadership().is_some()
+        && is_demoted(running.raft_id)
+        && successor(running, metrics, image).is_some_and(|id| !is_demoted(id))
+}
+
+fn is_demoted(running: &Running, image: &Image, id: RaftId) -> bool {
+    running.node_of(id).is_some_and(|node| image.is_demoted(node))
+}
+
+/// The live voter with the longest log. A demoted broker's node comes last.
+fn successor(running: &Running, metrics: &Metrics, image: &Image) -> Option<RaftId> {
+    let voters = metrics.membership_config.voter_ids();
+    let alive = voters.filter(|&id| id != running.raft_id && is_alive(running, metrics, id));
+    alive.max_by_key(|&id| {
+        (
+            !is_demoted(running, image, id),
+            matched(metrics, id),
+            std::cmp::Reverse(id),
+        )
+    })
+}
+
+pub async fn hand_over(running: &Running, image: &Image) {
     let metrics = running.raft.metrics().borrow_watched().clone();
-    let voters = metrics
-        .membership_config
-        .voter_ids()
-        .filter(|id| *id != running.raft_id);
-    let alive = voters.filter(|id| is_alive(running, &metrics, *id));
-    let Some(successor) = alive.max_by_key(|id| (matched(&metrics, *id), std::cmp::Reverse(*id))) else {
+    let Some(successor) = successor(running, &metrics, image) else {
         return;
     };
     if running.raft.trigger().transfer_leader(successor).await.is_err() {

@@ -10,7 +10,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::bootstrap::{self, JoinError};
-use super::handover::{hand_over, is_demoted};
+use super::handover::{hand_over, is_removed, should_yield};
 use super::voters::{self, Unfinished};
 use crate::node::{Node, Running};
 use crate::raft::{Metrics, RaftId};
@@ -24,6 +24,8 @@ const FOLLOWER_INTERVAL: Duration = Duration::from_secs(1);
 const LEADERLESS_MAX: Duration = Duration::from_secs(3);
 /// How long the replacement of a store may take. After that, it is finished like any interrupted change.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A transfer of the leadership holds up the metadata, so a demoted broker's node does not keep trying.
+const YIELD_INTERVAL: Duration = Duration::from_secs(10);
 
 pub async fn run(node: Arc<Node>, running: Running) {
     let mut tick = node.every(INTERVAL);
@@ -32,6 +34,7 @@ pub async fn run(node: Arc<Node>, running: Running) {
     };
     let mut unfinished = Unfinished::default();
     let (mut led, mut told) = (Instant::now(), None);
+    let mut yield_due = Instant::now();
     let mut state = running.raft.server_metrics();
     loop {
         let follows = running.leadership().is_none() && node.hears_leader(&running);
@@ -56,8 +59,11 @@ pub async fn run(node: Arc<Node>, running: Running) {
         if unfinished.look_after(&running, &metrics).await {
             replace_lost_stores(&running, &metrics).await;
         }
-        if is_demoted(&running, &metrics) {
-            hand_over(&running).await;
+        let image = node.feed.image();
+        let yields = yield_due <= Instant::now() && should_yield(&running, &metrics, &image);
+        if yields || is_removed(&running, &metrics) {
+            yield_due = Instant::now() + YIELD_INTERVAL;
+            hand_over(&running, &image).await;
         }
         if is_led(&running, &metrics).await {
             led = Instant::now();

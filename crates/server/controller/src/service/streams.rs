@@ -10,7 +10,7 @@ use std::time::Duration;
 use klamm_metadata::core::{Closed, Heartbeat, Hello, SessionId};
 use klamm_metadata::image::Image;
 use klamm_metadata_records::requests::session_request::Request;
-use klamm_metadata_records::requests::{SessionOpen, SessionReply, SessionRequest};
+use klamm_metadata_records::requests::{SessionHeartbeat, SessionOpen, SessionReply, SessionRequest};
 use klamm_proto::controller::v1::metadata_update::{self, Delta, Update, Voter};
 use klamm_proto::controller::v1::{MetadataUpdate, SessionMessage};
 use klamm_transport::channel::{StreamEnd, stream_end};
@@ -108,11 +108,13 @@ async fn run(
                 None => return,
             },
             request = requests.message() => {
-                let heartbeat = match next(request) {
+                let SessionHeartbeat { applied_index, ready, report } = match next(request) {
                     Ok(heartbeat) => heartbeat,
                     Err(how) => break how,
                 };
-                if node.inputs.send(Input::SessionHeartbeat { session, heartbeat }).await.is_err() {
+                let ready = ready && report.as_ref().is_none_or(|report| report.blocked_threads == 0);
+                let (heartbeat, report) = (Heartbeat { applied_index, ready }, report.map(Box::new));
+                if node.inputs.send(Input::SessionHeartbeat { session, heartbeat, report }).await.is_err() {
                     return;
                 }
             }
@@ -124,14 +126,11 @@ async fn run(
 }
 
 /// The next heartbeat, or how the stream ended.
-fn next(request: Result<Option<SessionRequest>, Status>) -> Result<Heartbeat, Closed> {
+fn next(request: Result<Option<SessionRequest>, Status>) -> Result<SessionHeartbeat, Closed> {
     match request {
         Ok(Some(SessionRequest {
             request: Some(Request::Heartbeat(heartbeat)),
-        })) => Ok(Heartbeat {
-            applied_index: heartbeat.applied_index,
-            ready: heartbeat.ready,
-        }),
+        })) => Ok(heartbeat),
         Ok(Some(SessionRequest {
             request: Some(Request::Goodbye(_)),
         })) => Err(Closed::Goodbye),

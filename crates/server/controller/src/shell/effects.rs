@@ -18,7 +18,7 @@ use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::{Input, Shell};
+use super::{Input, OpenSession, Shell};
 use crate::raft::machine::leader_term;
 use crate::raft::{Command, Types};
 use crate::spans;
@@ -46,8 +46,8 @@ impl Shell {
                 self.session_reply(session, fenced, committed_index);
             }
             Effect::EndSession { session, error, text } => {
-                if let Some(out) = self.sessions.remove(&session) {
-                    end_session(&out, self.node.node_id(), error, text);
+                if let Some(open) = self.sessions.remove(&session) {
+                    end_session(&open.out, self.node.node_id(), error, text);
                 }
             }
         }
@@ -107,11 +107,18 @@ impl Shell {
 
     /// If a broker does not read its replies, some are dropped. Each reply has the full state, so the next one
     /// suffices.
-    fn session_reply(&self, session: SessionId, fenced: bool, committed_index: u64) {
-        let Some(out) = self.sessions.get(&session) else { return };
+    fn session_reply(&mut self, session: SessionId, fenced: bool, committed_index: u64) {
+        let Some(OpenSession { out, assessed }) = self.sessions.get_mut(&session) else {
+            return;
+        };
+        let news = self
+            .core
+            .assessment()
+            .filter(|&(at, _)| assessed.replace(at) != Some(at));
         let reply = SessionReply {
             fenced,
             committed_index,
+            assessment: news.map(|(_, assessment)| assessment.clone()),
             ..SessionReply::default()
         };
         let message = SessionMessage {

@@ -111,9 +111,9 @@ impl Shell {
         self.leadership.acting = None;
         self.node.acting.send_replace(None);
         self.step(Event::LostLeadership).await?;
-        for (_, out) in self.sessions.drain() {
+        for (_, open) in self.sessions.drain() {
             effects::end_session(
-                &out,
+                &open.out,
                 self.node.node_id(),
                 ErrorCode::NotController,
                 "not the controller any more",

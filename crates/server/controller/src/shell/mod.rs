@@ -17,8 +17,8 @@ use klamm_metadata::core::{
 };
 use klamm_metadata::image::Image;
 use klamm_metadata_records::metadata::MetadataBatch;
-use klamm_metadata_records::requests::ControllerReply;
 use klamm_metadata_records::requests::controller_request::Request;
+use klamm_metadata_records::requests::{ControllerReply, LatencyReport};
 use klamm_proto::controller::v1::SessionMessage;
 use klamm_trace::Context;
 use klamm_types::{BrokerEpoch, ErrorCode, Moment, NodeId, Timestamp};
@@ -58,6 +58,7 @@ pub enum Input {
     SessionHeartbeat {
         session: SessionId,
         heartbeat: Heartbeat,
+        report: Option<Box<LatencyReport>>,
     },
     SessionClosed {
         session: SessionId,
@@ -97,6 +98,12 @@ pub enum ShellError {
     Raft(String),
 }
 
+struct OpenSession {
+    out: mpsc::Sender<SessionMessage>,
+    /// The time of the last assessment that the broker was sent.
+    assessed: Option<Moment>,
+}
+
 pub struct Shell {
     node: Arc<Node>,
     running: Running,
@@ -107,7 +114,7 @@ pub struct Shell {
     /// The index of the last entry passed to the core.
     position: u64,
     requests: HashMap<RequestId, oneshot::Sender<ControllerReply>>,
-    sessions: HashMap<SessionId, mpsc::Sender<SessionMessage>>,
+    sessions: HashMap<SessionId, OpenSession>,
     leadership: leadership::Leadership,
     /// Replies in the current step report an entry that was just committed, so they need no confirmation by the quorum.
     committing: bool,
@@ -203,20 +210,15 @@ impl Shell {
                 self.untrace(id);
                 self.step(Event::RequestAbandoned { id }).await
             }
-            Input::SessionOpened { session, hello, out } => {
-                if self.leadership.acting().is_none() {
-                    effects::end_session(
-                        &out,
-                        self.node.node_id(),
-                        ErrorCode::NotController,
-                        "not the controller",
-                    );
-                    return Ok(());
+            Input::SessionOpened { session, hello, out } => self.open_session(session, hello, out).await,
+            Input::SessionHeartbeat {
+                session,
+                heartbeat,
+                report,
+            } => {
+                if let Some(report) = report {
+                    self.step(Event::SessionReport { session, report }).await?;
                 }
-                self.sessions.insert(session, out);
-                self.step(Event::SessionOpened { session, hello }).await
-            }
-            Input::SessionHeartbeat { session, heartbeat } => {
                 self.step(Event::SessionHeartbeat { session, heartbeat }).await
             }
             Input::SessionClosed { session, how } => {
@@ -237,6 +239,25 @@ impl Shell {
             Input::ProbeAnswered { probe, answer } => self.step(Event::ProbeAnswered { probe, answer }).await,
             Input::Proof { leader, proven } => self.proof(leader, proven).await,
         }
+    }
+
+    async fn open_session(
+        &mut self,
+        session: SessionId,
+        hello: Hello,
+        out: mpsc::Sender<SessionMessage>,
+    ) -> Result<(), ShellError> {
+        if self.leadership.acting().is_none() {
+            effects::end_session(
+                &out,
+                self.node.node_id(),
+                ErrorCode::NotController,
+                "not the controller",
+            );
+            return Ok(());
+        }
+        self.sessions.insert(session, OpenSession { out, assessed: None });
+        self.step(Event::SessionOpened { session, hello }).await
     }
 
     /// Passes every applied entry that the core has not seen to it.

@@ -480,6 +480,7 @@ async fn live(client: ControllerClient, id: i32, epoch: i64) {
 async fn beat_once(session: &Session, applied: u64) -> Result<(), crate::SessionEnd> {
     session
         .heartbeat(SessionHeartbeat {
+            report: None,
             applied_index: applied,
             ready: true,
         })

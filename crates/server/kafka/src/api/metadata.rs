@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_broker::backend::BrokerHealth;
 use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
 use klamm_metadata::config::is_internal_topic;
@@ -16,7 +17,9 @@ use klamm_metadata::image::{PartitionState, Topic};
 use klamm_metadata_records::requests::{CreatableTopic, CreateTopicsRequest, controller_reply, controller_request};
 use klamm_types::{ErrorCode, Uuid, validate_topic_name};
 use klamm_wire::DescribeClusterRequest;
-use klamm_wire::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse, DescribedClock};
+use klamm_wire::describe_cluster_response::{
+    DescribeClusterBroker, DescribeClusterResponse, DescribedClock, DescribedHealth,
+};
 use klamm_wire::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use klamm_wire::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -349,6 +352,24 @@ fn clocks(client: &Client) -> Vec<DescribedClock> {
     described.collect()
 }
 
+fn described_health(health: &BrokerHealth) -> DescribedHealth<'_> {
+    let figure = |us: Option<u64>| us.map_or(-1, |us| i64::try_from(us).unwrap_or(i64::MAX));
+    let latency = health.latency.as_ref();
+    DescribedHealth {
+        broker_id: health.broker.0,
+        sync_us: figure(latency.and_then(|latency| latency.sync_us)),
+        pause_us: figure(latency.map(|latency| latency.pause_us)),
+        follower_us: figure(latency.and_then(|latency| latency.follower_us)),
+        leader_us: figure(latency.and_then(|latency| latency.leader_us)),
+        is_slow: health.is_slow,
+        symptom: health.symptom as i8,
+        manual_scope: health.manual as i8,
+        automatic_scope: health.automatic as i8,
+        is_behind: health.is_behind,
+        summary: &health.summary,
+    }
+}
+
 pub(crate) fn describe_cluster(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: DescribeClusterRequest = request.decode(&body)?;
@@ -378,8 +399,11 @@ pub(crate) fn describe_cluster(client: &Client, request: &Request) -> Answer {
         rack: broker.rack,
         is_fenced: broker.fenced,
     });
+    let tells_health = asked.wants_health && client.access().check(Operation::Describe, Resource::Cluster).is_ok();
+    let health = tells_health.then(|| client.local_node().broker_health());
     request.answer(&DescribeClusterResponse {
         cluster_id: &cluster_id,
+        health: health.iter().flatten().map(described_health).collect(),
         controller_id,
         brokers: listed.collect(),
         clocks: if asked.wants_clocks { clocks(client) } else { Vec::new() },

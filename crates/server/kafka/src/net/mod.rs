@@ -10,6 +10,7 @@ mod outgoing;
 pub(crate) mod request;
 mod server;
 mod socket;
+mod stranded;
 mod token_keys;
 mod transport;
 

@@ -1,6 +1,7 @@
 //! Listeners: bind, accept connections, and stop. This module knows nothing about the kinds of requests.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use klamm_broker::closing;
 use klamm_broker::connection_limit::{ConnectionLimit, ConnectionPermit, Exceeded};
 use klamm_broker::data_threads::DataThreads;
 use klamm_broker::grpc::kafka::{ByteStream, KafkaServer, Requester};
+use klamm_os::hang_up::ConnectionName;
 use klamm_security::tls::TlsError;
 use klamm_security::{Certificates, Principal};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -31,6 +33,7 @@ use super::listener::{Listener, distinct, shared_limit};
 use super::outgoing::WriteError;
 use super::request::RequestError;
 use super::socket::{limit_buffers, moved, prepare};
+use super::stranded::Connections;
 use super::transport::Transport;
 
 /// Connections that the kernel completes before the broker accepts them.
@@ -162,6 +165,9 @@ impl Bound {
         for keys in distinct(token_keys) {
             tasks.spawn(stop.clone().run_until_cancelled_owned(keys.watch()));
         }
+        let connections = Arc::new(Connections::default());
+        let releasing = connections.clone().release_stranded(backend.clone());
+        tasks.spawn(stop.clone().run_until_cancelled_owned(releasing));
         let shared = Arc::new(Shared::new(backend, self.settings, self.metrics));
         let watching = prompts::watch_brokers(shared.clone(), shared.metadata().image());
         tasks.spawn(stop.clone().run_until_cancelled_owned(watching));
@@ -173,6 +179,7 @@ impl Bound {
                 own_limit: ConnectionLimit::new(listener.limits.connections_max.unwrap_or(usize::MAX), usize::MAX),
                 listener,
                 refusals: refusals.clone(),
+                connections: connections.clone(),
                 stop: stop.clone(),
                 tasks: tasks.clone(),
                 threads: threads.clone(),
@@ -231,6 +238,7 @@ struct Acceptor {
     limit: Arc<ConnectionLimit>,
     own_limit: Arc<ConnectionLimit>,
     refusals: Arc<Semaphore>,
+    connections: Arc<Connections>,
     stop: CancellationToken,
     tasks: TaskTracker,
     threads: DataThreads,
@@ -302,6 +310,12 @@ impl Acceptor {
         if let Err(error) = limit_buffers(&stream, self.shared.settings.socket_memory_bytes_max, open) {
             tracing::debug!(%peer, %error, "cannot limit a connection's buffers on this system");
         }
+        let descriptor = stream.as_raw_fd();
+        self.connections.add(ConnectionName {
+            descriptor,
+            local,
+            peer,
+        });
         metrics.connections.add(1);
         self.tasks
             .spawn_on(self.clone().serve(stream, Ends { local, peer }, permits), runtime);

@@ -1,4 +1,5 @@
-//! The brokers that were fenced without closing their connections, and the clients that may still wait for them.
+//! The brokers that were fenced or demoted without closing their connections, and the clients that may still wait for
+//! them.
 //!
 //! Everything here is a decision over values. A connection is described by the index of the newest metadata that its
 //! client is known to have.
@@ -8,8 +9,9 @@ use std::time::Duration;
 
 use klamm_metadata::Image;
 use klamm_metadata::config::OFFSETS_TOPIC;
+use klamm_metadata::image::Topic;
 use klamm_metadata_records::metadata::Cause;
-use klamm_types::{Moment, NodeId, TopicId, TopicPartition};
+use klamm_types::{Moment, NodeId, PartitionId, TopicId, TopicPartition};
 
 use super::Role;
 
@@ -17,6 +19,8 @@ use super::Role;
 const ROUND_INTERVAL_MIN: Duration = Duration::from_secs(30);
 /// By then every client has refreshed its metadata by itself, unless it has raised `metadata.max.age.ms`.
 const LIFETIME: Duration = Duration::from_secs(300);
+/// A broker with a hung disk gives up its leaderships first, and is fenced or demoted within this time.
+const HANDOVER_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The partitions that a silent broker led, and whether the broker was a group coordinator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,16 +32,20 @@ pub(super) struct Duties {
 
 #[derive(Debug)]
 struct Silence {
-    /// The first metadata that show the fence.
+    /// The first metadata that show the fence or the demotion.
     index: u64,
     prompts_from: Moment,
     /// `None` once the broker is back.
     duties: Option<Duties>,
 }
 
-/// The latest silence of each broker.
 #[derive(Debug, Default)]
-pub(super) struct Silences(BTreeMap<NodeId, Silence>);
+pub(super) struct Silences {
+    /// The latest silence of each broker.
+    latest: BTreeMap<NodeId, Silence>,
+    /// The partitions that each broker has recently stopped leading, and when it lost the first of them.
+    lost: BTreeMap<NodeId, (Moment, Duties)>,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -49,17 +57,13 @@ pub(super) enum Verdict {
 }
 
 impl Duties {
-    fn of(broker: NodeId, image: &Image) -> Duties {
-        let mut duties = Duties::default();
-        for (topic, partition, _) in image.partitions().filter(|(.., state)| state.leader == Some(broker)) {
-            duties.coordinated_groups |= &*topic.name == OFFSETS_TOPIC;
-            duties.topics.insert(topic.id);
-            duties.led.insert(TopicPartition {
-                topic: topic.id,
-                partition,
-            });
-        }
-        duties
+    fn add(&mut self, topic: &Topic, partition: PartitionId) {
+        self.coordinated_groups |= &*topic.name == OFFSETS_TOPIC;
+        self.topics.insert(topic.id);
+        self.led.insert(TopicPartition {
+            topic: topic.id,
+            partition,
+        });
     }
 
     /// A fetch does not name its group, so every consumer may have lost its coordinator.
@@ -72,21 +76,42 @@ impl Duties {
 impl Silences {
     /// Notes the brokers that have gone silent or returned between two images. Returns whether one has gone silent.
     pub fn observe(&mut self, now: Moment, before: &Image, after: &Image) -> bool {
-        self.0.retain(|_, silence| now.since(silence.prompts_from) < LIFETIME);
+        self.latest
+            .retain(|_, silence| now.since(silence.prompts_from) < LIFETIME);
+        self.note_lost_leaderships(now, before, after);
         let mut has_news = false;
         for (&node, broker) in after.brokers() {
-            if !broker.fenced {
-                self.end(node);
-            } else if before.is_alive(node) && matches!(broker.cause, Cause::SessionTimeout | Cause::NoAnswer) {
-                self.begin(now, node, after.applied_index(), Duties::of(node, before));
+            let is_unresponsive = matches!(broker.cause, Cause::SessionTimeout | Cause::NoAnswer | Cause::Blocked);
+            let goes_silent = if broker.fenced {
+                before.is_alive(node) && is_unresponsive
+            } else {
+                after.is_demoted(node) && !before.is_demoted(node)
+            };
+            if goes_silent && let Some((_, duties)) = self.lost.remove(&node) {
+                self.begin(now, node, after.applied_index(), duties);
                 has_news = true;
+            } else if !broker.fenced && (!after.is_demoted(node) || !before.is_alive(node)) {
+                self.end(node);
             }
         }
         has_news
     }
 
+    fn note_lost_leaderships(&mut self, now: Moment, before: &Image, after: &Image) {
+        self.lost.retain(|_, (since, _)| now.since(*since) < HANDOVER_AGE_MAX);
+        for change in after.changes_since(before).partitions {
+            let former = change.before.and_then(|state| state.leader);
+            if let Some(former) = former.filter(|&former| Some(former) != change.after.leader)
+                && let Some(topic) = after.topic(change.topic)
+            {
+                let (_, duties) = self.lost.entry(former).or_insert((now, Duties::default()));
+                duties.add(topic, change.partition);
+            }
+        }
+    }
+
     fn begin(&mut self, now: Moment, broker: NodeId, index: u64, duties: Duties) {
-        let prompts_from = match self.0.get(&broker) {
+        let prompts_from = match self.latest.get(&broker) {
             None => now,
             // The previous round has not begun, so this one takes its turn.
             Some(previous) if previous.prompts_from >= now => previous.prompts_from,
@@ -97,11 +122,11 @@ impl Silences {
             prompts_from,
             duties: Some(duties),
         };
-        self.0.insert(broker, silence);
+        self.latest.insert(broker, silence);
     }
 
     fn end(&mut self, broker: NodeId) {
-        if let Some(silence) = self.0.get_mut(&broker) {
+        if let Some(silence) = self.latest.get_mut(&broker) {
             silence.duties = None;
         }
     }
@@ -109,7 +134,7 @@ impl Silences {
     /// Judges a request for these partitions, from a client that has the metadata of `known_index`.
     pub fn judge(&self, now: Moment, known_index: u64, role: Role, partitions: &[TopicPartition]) -> Verdict {
         let mut verdict = Verdict::Settled;
-        for silence in self.0.values() {
+        for silence in self.latest.values() {
             let Some(duties) = &silence.duties else { continue };
             // A client that asks this broker for one of the silent broker's partitions has found the new leader.
             let is_known = silence.index <= known_index || partitions.iter().any(|asked| duties.led.contains(asked));

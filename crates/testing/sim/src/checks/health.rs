@@ -170,7 +170,18 @@ impl Checks<'_> {
         if state.is_moving() {
             return Some(format!("the move does not finish: {state:?}"));
         }
-        if state.isr.len() < state.replicas.len() {
+        let image = self.controller.image();
+        let topic = image.topic(self.controller.partition(partition).topic)?;
+        let is_left_out = |node| image.is_left_out(state, image.effective_min_isr(topic, state), node);
+        let has_sound_member = state.isr.iter().any(|&node| !image.is_demoted(node));
+        if has_sound_member && state.leader.is_some_and(|leader| image.is_demoted(leader)) {
+            return Some(format!("a demoted broker still leads: {state:?}"));
+        }
+        if state
+            .replicas
+            .iter()
+            .any(|&node| state.isr.contains(&node) == is_left_out(node))
+        {
             return Some(format!(
                 "the ISR is {:?}, leader {:?}, elr {:?}",
                 state.isr, state.leader, state.elr

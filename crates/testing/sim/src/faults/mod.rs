@@ -57,6 +57,7 @@ impl World {
             What::RecreateTopic => self.recreate_topic(victim),
             What::StopInOrder => self.stop_in_order(victim, lasts),
             What::ChangeSetting => self.change_setting(rng),
+            What::Demote => self.demote(victim, rng),
             What::Ambush => self.lay_ambush(&fault, rng),
             What::SlowDisk => {
                 self.counts.disk_faults += 1;

@@ -7,7 +7,7 @@
 use klamm_metadata::image::Resource;
 use klamm_types::Offset;
 
-use crate::metadata::{BEAT, TOPIC, set_topic};
+use crate::metadata::{BEAT, TOPIC, set_demotion, set_topic};
 use crate::plan::MS;
 use crate::rng::Rng;
 use crate::world::{CONTROLLER, World};
@@ -56,6 +56,23 @@ impl World {
             Change::Unclean => ("unclean.leader.election.enable", rng.per_mille(500).to_string()),
         };
         self.set_topic(name, &value);
+    }
+
+    /// A demotion may outlast the faults, so the cluster must also become healthy while it is set.
+    pub(super) fn demote(&mut self, victim: usize, rng: &mut Rng) {
+        let image = self.controller.image();
+        let demoted = image.brokers().keys().copied().find(|&node| image.is_demoted(node));
+        let (node, scope) = match demoted.filter(|_| rng.per_mille(600)) {
+            Some(node) => (node, None),
+            None if rng.per_mille(250) => (self.brokers[victim].node, Some("leaders")),
+            None => (self.brokers[victim].node, Some("replicas")),
+        };
+        self.counts.demotions += 1;
+        self.say(
+            format_args!("operator"),
+            format_args!("sets the demotion of broker {node} to {scope:?}"),
+        );
+        self.ask_as_operator(set_demotion(node, scope));
     }
 
     pub(super) fn set_topic(&mut self, name: &str, value: &str) {

@@ -216,6 +216,15 @@ pub fn set_topic(topic: &str, name: &str, value: &str) -> Request {
     set(2, topic, &[(name, value)])
 }
 
+/// Without a scope, the request ends the broker's demotion.
+pub fn set_demotion(node: NodeId, scope: Option<&str>) -> Request {
+    let mut request = set(4, &node.to_string(), &[("klamm.demoted", scope.unwrap_or_default())]);
+    if let (Request::IncrementalAlterConfigs(asked), None) = (&mut request, scope) {
+        asked.resources[0].configs[0].operation = AlterOperation::Delete.into();
+    }
+    request
+}
+
 pub fn controlled_shutdown(node: NodeId, epoch: BrokerEpoch) -> Request {
     Request::ControlledShutdown(ControlledShutdownRequest {
         broker: node.0,

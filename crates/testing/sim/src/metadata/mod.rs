@@ -36,7 +36,7 @@ use crate::plan::{REPLICAS, Setup};
 
 pub use messages::{
     Registration, ReportedDrive, alter_directory, commit_directory, create_topic, delete_topic, drive_path,
-    elect_preferred, reassign, report_failures, report_log, report_stop, set_cluster, set_topic,
+    elect_preferred, reassign, report_failures, report_log, report_stop, set_cluster, set_demotion, set_topic,
 };
 pub use quorum::AtController;
 pub use requests::Sent;
@@ -147,6 +147,8 @@ fn core_settings() -> Settings {
         take_up_wait_max: Duration::from_millis(50),
         balance_interval: Duration::from_millis(700),
         balance_delay: Duration::ZERO,
+        probation: Duration::from_secs(1),
+        flapping_window: Duration::from_secs(2),
         ..Settings::default()
     }
 }
@@ -172,6 +174,12 @@ impl Metadata {
                 "cluster.self.healing.delay.ms",
                 &planning::HEALING_DELAY_MS.to_string(),
             ))?;
+        }
+        if setup.demotions {
+            metadata.decide(&messages::set_all(&[
+                ("klamm.slow.broker.action", "demote"),
+                ("klamm.demotion.lag.max.ms", "1000"),
+            ]))?;
         }
         if setup.careless {
             metadata.decide(&set_cluster("klamm.deleted.topic.retention.ms", "86400000"))?;

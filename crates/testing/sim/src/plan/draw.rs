@@ -37,6 +37,7 @@ impl FaultSequence {
             What::FailOpens | What::FailWrites | What::Firewall => plan.setup.passing_faults,
             What::DamageFile => plan.setup.corruption,
             What::OldCopy => plan.setup.old_copies,
+            What::Demote => plan.setup.demotions,
             _ => true,
         };
         let more = plan.setup.corruption.then_some((What::FlipBit, 40));
@@ -114,6 +115,7 @@ impl FaultSequence {
             | What::Throttle
             | What::ToggleTiering
             | What::MoveDirectory
+            | What::Demote
             | What::KillMember => 0,
         }
     }

@@ -81,6 +81,7 @@ whats! {
     DamageFile "damage-file" 120 "A file of a replica is changed, shortened, deleted, unreadable or outdated."
     OldCopy "old-copy" 60 "All disks are copied. The next time, a broker restarts with old or missing files."
     Firewall "firewall" 10 "No follower can reach a broker, whose own connections still work."
+    Demote "demote" 40 "An operator demotes a broker from its leaderships or its ISRs, or ends a demotion."
 }
 
 /// The target of a fault.

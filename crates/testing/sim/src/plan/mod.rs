@@ -48,6 +48,8 @@ pub struct Options {
     pub corruption: Option<Switch>,
     /// The same for old copies and lost folders.
     pub old_copies: Option<Switch>,
+    /// The same for demoted brokers.
+    pub demotions: Option<Switch>,
     /// The same for several data threads.
     pub threads: Option<Switch>,
     /// A known bug to put back into the cores.
@@ -73,6 +75,7 @@ impl Default for Options {
             passing_faults: None,
             corruption: None,
             old_copies: None,
+            demotions: None,
             threads: None,
             #[cfg(debug_assertions)]
             bug: None,
@@ -132,6 +135,7 @@ impl FromStr for Plan {
         let mut plan = Plan::draw(0, &Options::default());
         plan.setup.threads_max = 1;
         plan.setup.old_copies = false;
+        plan.setup.demotions = false;
         let mut faults = Vec::new();
         for line in text.lines().map(str::trim) {
             if line.is_empty() || line.starts_with('#') {

@@ -75,6 +75,8 @@ pub struct Setup {
     pub corruption: bool,
     /// A broker returns with an older version of its disk or of a partition's folder, or without that folder.
     pub old_copies: bool,
+    /// An operator demotes brokers at random, and the controller demotes those that flap.
+    pub demotions: bool,
     /// An operator sends random requests, and rebuilds the quorum from old metadata.
     pub careless: bool,
     /// The brokers have a bucket.
@@ -173,6 +175,7 @@ impl Setup {
             passing_faults: is_on(options.passing_faults, seed ^ 0x9a55_0000, 200),
             corruption: false,
             old_copies: false,
+            demotions: is_on(options.demotions, seed ^ 0xde30_0000, 167),
             tiering: false,
             tiered_from_start: false,
             local_retention: RetentionPolicy::default(),
@@ -315,6 +318,7 @@ impl Setup {
             ("cold-reads", u8::from(self.cold_reads).to_string()),
             ("corruption", u8::from(self.corruption).to_string()),
             ("old-copies", u8::from(self.old_copies).to_string()),
+            ("demotions", u8::from(self.demotions).to_string()),
             ("passing-faults", u8::from(self.passing_faults).to_string()),
             ("tiering", u8::from(self.tiering).to_string()),
             ("tiered-from-start", u8::from(self.tiered_from_start).to_string()),
@@ -361,6 +365,7 @@ impl Setup {
             "cold-reads" => self.cold_reads = number()? > 0,
             "corruption" => self.corruption = number()? > 0,
             "old-copies" => self.old_copies = number()? > 0,
+            "demotions" => self.demotions = number()? > 0,
             "passing-faults" => self.passing_faults = number()? > 0,
             "tiering" => self.tiering = number()? > 0,
             "tiered-from-start" => self.tiered_from_start = number()? > 0,

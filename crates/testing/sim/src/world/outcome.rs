@@ -50,6 +50,8 @@ counts! {
     /// ISR changes that reached the controller in a later leader epoch.
     stale_requests
     setting_changes
+    /// Demotions that an operator has set or ended.
+    demotions
     unclean_elections
     forced_elections
     ledger_restarts

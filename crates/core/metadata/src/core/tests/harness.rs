@@ -342,14 +342,14 @@ impl Shell {
                     .decision
                     .as_ref()
                     .map_or(Cause::Unknown, |decision| decision.cause());
-                let what = if change.fenced { "fence" } else { "unfence" };
-                let what = if cause == Cause::ControlledShutdown {
-                    "relieve"
-                } else {
-                    what
+                let what = match cause {
+                    Cause::ControlledShutdown => "relieve",
+                    _ if change.fenced => "fence",
+                    _ => "unfence",
                 };
                 format!("{what} {} {cause:?}", change.broker)
             }
+            Record::Demotion(mark) => format!("demotion of {} {:?}", mark.broker, mark.manual().max(mark.automatic())),
             Record::Topic(topic) => format!("topic {}", topic.name),
             Record::Partition(partition) => format!("partition {}", partition.partition),
             Record::PartitionChange(change) => {

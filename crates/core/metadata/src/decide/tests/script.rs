@@ -451,7 +451,8 @@ fn set_request(resource: &str, arguments: &Arguments<'_>) -> r::IncrementalAlter
     };
     let configs = arguments.named.iter().map(|(name, value)| r::AlterableConfig {
         name: (*name).to_string(),
-        operation: 0,
+        // `name=-` deletes the setting.
+        operation: i32::from(*value == "-"),
         value: Some((*value).to_string()),
     });
     r::IncrementalAlterConfigsRequest {

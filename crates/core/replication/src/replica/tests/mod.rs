@@ -2,6 +2,7 @@
 //! create them.
 
 mod deletions;
+mod demotion;
 mod disk;
 mod follower;
 mod isolation;

@@ -5,25 +5,30 @@ use std::collections::VecDeque;
 use klamm_types::NodeId;
 
 use super::{Stage, plain};
-use crate::{Acks, Effect, Throughputs};
+use crate::{Acks, Effect, Latencies, Throughputs};
 
 /// The window, in batches of one record.
 const WINDOW: i64 = 100;
 
-/// A leader whose producer sends whenever there is room.
-struct Flood {
-    stage: Stage,
+/// A leader whose producer sends whenever there is room, or at a steady rate.
+pub(super) struct Flood {
+    pub stage: Stage,
     ms: u64,
-    sent: i64,
+    pub sent: i64,
     /// The offsets that brokers 1, 2 and 3 have flushed.
-    levels: [i64; 3],
+    pub levels: [i64; 3],
     flush: Option<u64>,
+    /// The milliseconds between two batches; `None` for a flood.
+    pub interval: Option<u64>,
+    pub latencies: Latencies,
     /// The brokers that were to leave the ISR.
-    evicted: Vec<i32>,
+    pub evicted: Vec<i32>,
+    /// The ISR that the leader has last proposed.
+    pub proposed: Vec<i32>,
 }
 
 impl Flood {
-    fn new() -> Flood {
+    pub fn new() -> Flood {
         let mut stage = Stage::with_followers();
         stage.replica.limits.ahead_bytes_max = plain(1).size() as u64 * WINDOW as u64;
         Flood {
@@ -32,20 +37,27 @@ impl Flood {
             sent: 0,
             levels: [0; 3],
             flush: None,
+            interval: None,
+            latencies: Latencies::default(),
             evicted: Vec::new(),
+            proposed: Vec::new(),
         }
     }
 
     /// Runs for `ms` or until an eviction, and returns the time taken. Each broker flushes one batch per `periods` ms.
-    fn run(&mut self, ms: u64, periods: [u64; 3]) -> u64 {
+    pub fn run(&mut self, ms: u64, periods: [u64; 3]) -> u64 {
         let start = self.ms;
         while self.ms < start + ms && self.evicted.is_empty() {
-            while self.stage.replica.has_room() {
+            let due = self.interval.map_or(i64::MAX, |interval| (self.ms / interval) as i64);
+            while self.stage.replica.has_room() && self.sent < due {
                 self.sent += 1;
                 let effects = self.stage.produce(self.sent as u64, plain(1), Acks::None);
                 self.perform(effects);
             }
             self.ms += 5;
+            if self.ms.is_multiple_of(250) {
+                self.stage.replica.share_latencies(self.stage.now, &mut self.latencies);
+            }
             let effects = self.stage.pass_ticking(5);
             self.perform(effects);
             for (index, period) in periods.into_iter().enumerate() {
@@ -78,7 +90,9 @@ impl Flood {
                 Effect::AskToBeReplaced { .. } => self.evicted.push(1),
                 Effect::AlterPartition(alter) => {
                     let leaves = |&node: &i32| alter.isr.iter().all(|member| member.0 != NodeId(node));
-                    self.evicted.extend((1..=3).filter(leaves));
+                    let members = self.stage.view.isr.iter().map(|node| node.0);
+                    self.evicted.extend(members.filter(leaves));
+                    self.proposed = alter.isr.iter().map(|member| member.0.0).collect();
                 }
                 _ => {}
             }
@@ -86,7 +100,7 @@ impl Flood {
     }
 }
 
-const STALLED: u64 = u64::MAX;
+pub(super) const STALLED: u64 = u64::MAX;
 
 #[test]
 fn replicas_of_similar_speed_stay_and_slow_the_producer_down() {
@@ -119,6 +133,24 @@ fn a_much_slower_or_stalled_replica_leaves_within_the_lag_limit() {
             assert!(took <= 2500, "{before:?}, then {periods:?}: {took} ms");
         }
     }
+}
+
+#[test]
+fn a_leader_whose_followers_all_lag_expels_neither() {
+    let mut flood = Flood::new();
+    flood.run(1000, [10; 3]);
+    // The followers take turns on a narrow link.
+    for periods in [[10, 100, 1500], [10, 1500, 100]].repeat(4) {
+        flood.run(3000, periods);
+    }
+    assert_eq!(flood.evicted, [0; 0]);
+    assert!(flood.sent - flood.levels[2] <= WINDOW + 2, "{}", flood.sent);
+    flood.run(10_000, [10, 100, STALLED]);
+    assert_eq!(
+        flood.evicted,
+        [3],
+        "a follower that stores nothing is no victim of the link"
+    );
 }
 
 #[test]

@@ -60,6 +60,8 @@ pub(crate) struct Context {
     pub broker_epoch: BrokerEpoch,
     pub turns: Turns,
     pub throughputs: Throughputs,
+    /// The partitions that have latencies to collect.
+    pub timed: Vec<TopicPartition>,
     touched: Vec<TopicPartition>,
     /// The number of partitions that were touched before the last checkpoint.
     touched_before: usize,
@@ -87,6 +89,7 @@ impl Context {
             broker_epoch: BrokerEpoch::NONE,
             turns: Turns::default(),
             throughputs: Throughputs::default(),
+            timed: Vec::new(),
             touched: Vec::new(),
             touched_before: 0,
             deadlines: BTreeSet::new(),
@@ -165,6 +168,14 @@ impl Context {
         if !hosted.touched {
             hosted.touched = true;
             self.touched.push(hosted.id);
+        }
+    }
+
+    /// Has the worker collect the replica's latencies, if it has any.
+    pub fn note_latencies(&mut self, hosted: &mut Hosted) {
+        if !hosted.is_timed && hosted.replica.has_latencies() {
+            hosted.is_timed = true;
+            self.timed.push(hosted.id);
         }
     }
 

@@ -119,6 +119,8 @@ pub(crate) struct Hosted {
     pub deadline: Option<Moment>,
     /// Written to since the last checkpoint.
     pub touched: bool,
+    /// The worker will collect the replica's latencies.
+    pub is_timed: bool,
     /// When a client last fetched from this replica.
     pub fetched_at: Option<Moment>,
     /// Share-partitions may be loaded, and must hear of changes.
@@ -168,6 +170,7 @@ impl Hosted {
             truncations: Truncations::default(),
             deadline: None,
             touched: true,
+            is_timed: false,
             fetched_at: None,
             has_share_groups: false,
             compaction: Compaction::Resting,

@@ -8,6 +8,7 @@ pub(crate) mod config;
 pub(crate) mod fetches;
 pub(crate) mod health;
 pub(crate) mod inbox;
+pub(crate) mod latencies;
 pub(crate) mod log_starts;
 pub(crate) mod mailbox;
 pub(crate) mod placement;

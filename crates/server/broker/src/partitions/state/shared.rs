@@ -23,6 +23,7 @@ use crate::partitions::state::directory::{Directory, DirectoryStatus};
 use crate::partitions::state::directory_moves::DirectoryMoves;
 use crate::partitions::state::health::HangTolerance;
 use crate::partitions::state::hosting::Hosting;
+use crate::partitions::state::latencies::MeasuredWaits;
 use crate::partitions::state::mailbox::Mailbox;
 use crate::partitions::state::shares::Sharing;
 use crate::partitions::state::slow_log::SlowLog;
@@ -61,6 +62,7 @@ pub struct Shared {
     pub(crate) clock: Clock,
     pub(crate) metrics: Metrics,
     pub(crate) slow_log: SlowLog,
+    pub(crate) waits: MeasuredWaits,
     /// Never empty. The first directory also holds the quorum.
     pub(crate) directories: Vec<Arc<Directory>>,
     /// The directories that have been offline since the start.

@@ -58,6 +58,7 @@ pub(super) fn step(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, event:
     hosted.replica.share_progress(ctx.now.moment, &mut ctx.throughputs);
     log.set_cache_demand(ctx.cache_demand(hosted));
     ctx.note_deadline(hosted);
+    ctx.note_latencies(hosted);
     ctx.turns.offer(&hosted.replica, &mut hosted.backlog);
     ctx.notify_share_groups(hosted);
 }

@@ -87,6 +87,7 @@ impl Worker {
         let (partition, broker_epoch) = (hosted.id, self.ctx.broker_epoch);
         hosted.backlog.end_turn();
         hosted.touched = false;
+        hosted.is_timed = false;
         self.ctx.touch(&mut hosted);
         // The flusher drops the result of a flush that ends while the log is away.
         if let Some(flush) = hosted.replica.pending_flush() {

@@ -14,6 +14,7 @@ mod fetch;
 mod flushes;
 mod handover;
 mod hosting;
+mod latencies;
 mod mirror;
 mod producers;
 mod pushes;
@@ -55,6 +56,7 @@ pub(crate) struct Worker {
     producers: producers::Producers,
     moves: directory_moves::Moves,
     chores: Chores<Chore>,
+    latencies: latencies::Collector,
     /// `Stop` was received: logs are being closed, or a background thread still has them.
     stopping: bool,
     /// Dropped when every log is closed.
@@ -76,6 +78,7 @@ impl Worker {
             shares: SharePartitions::default(),
             moves: Default::default(),
             chores: Chores::default(),
+            latencies: Default::default(),
             stopping: false,
             stopped: None,
             cooling: Vec::new(),
@@ -90,7 +93,13 @@ impl Worker {
         let inbox = self.ctx.inbox();
         let mut commands = VecDeque::new();
         while !(self.has_failed() || (self.stopping && self.slots.is_empty())) {
-            let others = [self.shares.next_deadline(), self.moves.poll_at, self.chores.deadline()];
+            self.collect_latencies();
+            let others = [
+                self.shares.next_deadline(),
+                self.moves.poll_at,
+                self.chores.deadline(),
+                self.latencies.due,
+            ];
             let others = others.into_iter().flatten().min();
             let others = others.map(|at| self.ctx.shared.clock.instant(at));
             let deadline = self.ctx.next_deadline().into_iter().chain(others).min();

@@ -81,6 +81,7 @@ fn run(shared: &Shared, directory: &Directory, flushing: Flushing) {
     let result = flushing.job.run();
     let took = begun.elapsed();
     shared.metrics.flush_seconds.observe(took);
+    shared.waits.add_sync(took);
     directory.writes.waited(shared.clock.moment(), took);
     shared
         .slow_log

@@ -81,6 +81,7 @@ pub(crate) fn stop_timer(shared: &Shared, directory: &Directory) {
     let now = shared.clock.moment();
     let took = now.since(begun);
     shared.metrics.flush_seconds.observe(took);
+    shared.waits.add_sync(took);
     let folder = shared.config.journal_dir.as_ref().unwrap_or(&directory.data.path);
     shared.slow_log.operation(Operation::JournalWrite, folder, took);
     directory.writes.waited(now, took);

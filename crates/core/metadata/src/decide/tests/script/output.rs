@@ -30,6 +30,9 @@ pub(crate) fn outcome(reply: &Reply) -> Vec<String> {
             if !reply.still_led.is_empty() {
                 lines.push(format!("still leads {}", reply.still_led.len()));
             }
+            if reply.still_needed > 0 {
+                lines.push(format!("still needed by {}", reply.still_needed));
+            }
             return lines;
         }
         Reply::ElectLeaders(reply) => reply.partitions.iter().map(|one| one.error_code).collect(),
