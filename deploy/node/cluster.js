@@ -113,6 +113,10 @@ class Cluster {
     return this.#act("fill", target);
   }
 
+  slow(target, options) {
+    return this.#act("slow", target, requireOptions(options));
+  }
+
   start(target) {
     return this.#act("start", target);
   }
@@ -127,6 +131,10 @@ class Cluster {
 
   free(target) {
     return this.#act("free", target);
+  }
+
+  speedUp(target) {
+    return this.#act("speed-up", target);
   }
 
   async createTopic(topic, given) {
@@ -191,9 +199,9 @@ class Cluster {
     return check(command, { ...requireOptions(options), in: this.folder, binary: this.#binary });
   }
 
-  #act(operation, target) {
+  #act(operation, target, options = {}) {
     const node = typeof target === "object" ? target?.node : target;
-    return this.#call(operation, node === undefined ? { ...target } : { node });
+    return this.#call(operation, node === undefined ? { ...options, ...target } : { ...options, node });
   }
 
   async #call(operation, { timeoutMs = this.#timeoutMs, ...fields } = {}) {

@@ -171,10 +171,13 @@ export class Cluster {
   cut(target: Target): Promise<Node>;
   /** Makes a node find its disk full. `free` undoes it. */
   fill(target: Target): Promise<Node>;
+  /** Delays each of a node's disk syncs, by default by 600 ms. The state stays `running`. `speedUp` undoes it. */
+  slow(target: Target, options?: { delayMs?: number }): Promise<Node>;
   start(node: number | Node): Promise<Node>;
   resume(node: number | Node): Promise<Node>;
   reconnect(node: number | Node): Promise<Node>;
   free(node: number | Node): Promise<Node>;
+  speedUp(node: number | Node): Promise<Node>;
 
   createTopic(topic: string, options?: TopicOptions): Promise<Topic>;
   /** Deletes a topic for good, so that its name is free. */

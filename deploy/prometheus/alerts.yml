@@ -141,7 +141,7 @@ groups:
           action: Check the topics' settings, then set klamm.recovery.hold to false.
           runbook: docs/guide/runbooks.md#finishing-a-recovery
       - alert: KlammClockSkew
-        expr: klamm_clock_expiry_paused == 1
+        expr: klamm_clock_expiry_paused == 1 unless klamm_clock_expiry_delay_seconds > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -149,6 +149,22 @@ groups:
           description: The node neither compacts nor deletes anything for its age. klamm doctor shows the clock skew.
           action: Synchronize the node's clock before its disk fills up. If all other nodes are gone for good, unregister them.
           runbook: docs/reference/details.md#clocks
+      - alert: KlammClockJumped
+        expr: klamm_clock_jump_seconds > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} has jumped forward"
+          description: Expiry is delayed for at most clock_jump_delay_ms. If the date is still wrong then, fresh data is deleted for its age.
+          action: Check the date and the time server, and correct them now. After a suspension of the machine, just wait.
+          runbook: docs/reference/details.md#clocks
+      - alert: KlammLogLinesDropped
+        expr: increase(klamm_logging_lines_dropped_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is dropping log lines of the kind {{ $labels.kind }}"
+          description: Standard error is blocked, closed or too slow. Requests are not affected.
+          action: Repair the log collector, or lower log_level.
+          runbook: docs/guide/operations.md#logs-and-traces
       - alert: KlammDiskLow
         expr: klamm_broker_disk_level{level="low"} == 1
         for: 1m

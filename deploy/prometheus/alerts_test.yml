@@ -419,6 +419,8 @@ tests:
     interval: 1m
     input_series:
       - {series: 'klamm_clock_expiry_paused{instance="a"}', values: '1x60'}
+      - {series: 'klamm_clock_expiry_paused{instance="b"}', values: '1x60'}
+      - {series: 'klamm_clock_expiry_delay_seconds{instance="b"}', values: '3600-60x59'}
     alert_rule_test:
       - {eval_time: 4m, alertname: KlammClockSkew}
       - eval_time: 40m
@@ -430,6 +432,37 @@ tests:
               description: The node neither compacts nor deletes anything for its age. klamm doctor shows the clock skew.
               action: Synchronize the node's clock before its disk fills up. If all other nodes are gone for good, unregister them.
               runbook: docs/reference/details.md#clocks
+  - name: KlammClockJumped names the node that has jumped
+    interval: 1m
+    input_series:
+      - {series: 'klamm_clock_jump_seconds{instance="a"}', values: '0 691200'}
+      - {series: 'klamm_clock_jump_seconds{instance="b"}', values: '0 0'}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: KlammClockJumped}
+      - eval_time: 1m
+        alertname: KlammClockJumped
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: The clock of a has jumped forward
+              description: Expiry is delayed for at most clock_jump_delay_ms. If the date is still wrong then, fresh data is deleted for its age.
+              action: Check the date and the time server, and correct them now. After a suspension of the machine, just wait.
+              runbook: docs/reference/details.md#clocks
+  - name: KlammLogLinesDropped fires while lines are dropped
+    interval: 1m
+    input_series:
+      - {series: 'klamm_logging_lines_dropped_total{instance="a", kind="audit"}', values: '0 0 7x30'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: KlammLogLinesDropped}
+      - eval_time: 3m
+        alertname: KlammLogLinesDropped
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, kind: audit}
+            exp_annotations:
+              summary: a is dropping log lines of the kind audit
+              description: Standard error is blocked, closed or too slow. Requests are not affected.
+              action: Repair the log collector, or lower log_level.
+              runbook: docs/guide/operations.md#logs-and-traces
   - name: KlammPlanPaused fires only when the condition lasts
     interval: 1m
     input_series:

@@ -616,6 +616,10 @@ test("a node is cut off, and the other nodes' disks are filled, while records ar
   await writesGoOn();
   await press("Reconnect node 1");
   await inSync(cluster);
+  await press("Slow the disk of node 1");
+  await node(1).getByText("each of its syncs is delayed").waitFor();
+  await press("Speed up the disk of node 1");
+  await inSync(cluster);
   // Writes stop only when too few replicas have space.
   await press("Fill the disk of node 3");
   await press("Fill the disk of node 2");

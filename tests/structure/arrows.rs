@@ -48,7 +48,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     (
         "klamm-controller",
-        "types metadata-records metadata planner proto trace transport",
+        "os types metadata-records metadata planner proto trace transport",
     ),
     (
         "klamm-broker",

@@ -10,6 +10,7 @@ const ROOMS: &[&str] = &[
     "clock",
     "log_limit",
     "metrics",
+    "log_queue",
     "memory",
     "api",
     "pace",

@@ -1,4 +1,4 @@
-"""One wrong clock deletes nothing, whichever node has it. The same date on all clocks does."""
+"""One wrong clock deletes nothing, whichever node has it. The same date on all clocks does, after a delay."""
 
 import os
 import subprocess
@@ -50,7 +50,8 @@ class Clocks:
 
 
 @pytest.fixture
-def clocks(start, tmp_path, monkeypatch):
+def clocks(start, tmp_path, monkeypatch, request):
+    """The optional parameter is `clock_jump_delay_ms`."""
     monkeypatch.setenv("KLAMM", os.environ.get("DYNAMIC_KLAMM", os.environ["KLAMM"]))
     if b"libc.so" not in subprocess.run(["ldd", os.environ["KLAMM"]], capture_output=True).stdout:
         pytest.skip("a static binary cannot preload another clock")
@@ -59,6 +60,7 @@ def clocks(start, tmp_path, monkeypatch):
     with monkeypatch.context() as environment:
         environment.setenv("LD_PRELOAD", str(library))
         settings = {"offsets_topic_num_partitions": 3, "offsets_retention_check_interval_ms": 100}
+        settings["clock_jump_delay_ms"] = getattr(request, "param", 1)
         cluster = start(bucket_url=f"file://{tmp_path}/bucket", **settings)
     return Clocks(cluster, tmp_path)
 
@@ -104,6 +106,31 @@ def test_a_clock_that_jumps_back_and_forth_deletes_nothing(clocks):
     assert all(what_is_left(cluster))
     clocks.shift_all(MONTH)
     until("everything has expired", lambda: not any(what_is_left(cluster)))
+
+
+@pytest.mark.parametrize("clocks", [3_600_000], indirect=True)
+def test_a_majority_that_jumps_deletes_nothing_and_is_named(clocks):
+    cluster = clocks.cluster
+    fill(cluster)
+    clocks.shift(1, MONTH)
+    clocks.link("others", MONTH)
+    for node in 1, 2:
+        clocks.link(cluster.nodes[node].pid(), MONTH)
+    for node in cluster.nodes.values():
+        until("the node has seen the jump", lambda node=node: node.metric("klamm_clock_expiry_delay_seconds") > 3000)
+    cluster.stop(2)
+    cluster.start(2)
+    until("the delay continues", lambda: cluster.nodes[2].metric("klamm_clock_jump_seconds") > MONTH - 60)
+    doctor = cluster.attempt("doctor").stdout
+    assert all(f"clock of node {node}: jumped forward" in doctor for node in (1, 2)), doctor
+    assert "clock of node 3" not in doctor
+    for node in cluster.nodes:
+        clocks.wait_for_retention(node)
+    assert all(what_is_left(cluster))
+    clocks.shift_all(0)
+    for node in cluster.nodes:
+        clocks.wait_for_skew(node, 0)
+    assert all(what_is_left(cluster))
 
 
 def test_a_node_that_starts_with_a_wrong_date_deletes_nothing(clocks):

@@ -37,7 +37,6 @@ mod units;
 mod violations;
 mod why;
 
-use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::OnceLock;
@@ -249,6 +248,12 @@ fn parser() -> clap::Command {
 }
 
 fn main() -> ExitCode {
+    let code = parse_and_run();
+    klamm_broker::log_queue::flush();
+    code
+}
+
+fn parse_and_run() -> ExitCode {
     if let Some(code) = kafka_commands::run_if_named(std::env::args_os().collect()) {
         return code;
     }
@@ -268,8 +273,7 @@ fn main() -> ExitCode {
     match run(&common, command) {
         Ok(code) => code,
         Err(failure) => {
-            // Standard error may be closed; the exit code still reports the failure.
-            let _ = writeln!(std::io::stderr(), "klamm: {failure}");
+            output::note(format_args!("klamm: {failure}"));
             ExitCode::from(failure.code)
         }
     }

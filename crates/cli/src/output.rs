@@ -81,9 +81,9 @@ pub fn print<T: Serialize>(format: Format, value: &T, table: impl FnOnce(&T) -> 
 
 /// Prints a confirmation or a remark to standard error, which keeps it out of the results that scripts parse.
 pub fn note(line: impl fmt::Display) {
-    use std::io::Write;
-    // A closed standard error must not fail a command that has succeeded.
-    let _ = writeln!(std::io::stderr(), "{line}");
+    use klamm_broker::log_queue::{self, Class};
+    // In a node, the line follows the queued log lines, and cannot block.
+    log_queue::write(Class::Urgent, format!("{line}\n").as_bytes());
 }
 
 /// Whether a stream may have colour: it is a terminal, and `NO_COLOR` is unset or empty (<https://no-color.org>). The

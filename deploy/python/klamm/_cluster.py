@@ -159,6 +159,10 @@ class Cluster:
         """Makes a node find its disk full. `free` undoes it."""
         return self._act("fill", target)
 
+    def slow(self, target: Target, *, delay: float = 0.6) -> Node:
+        """Delays each of a node's disk syncs by `delay` seconds. The state stays `running`. `speed_up` undoes it."""
+        return self._act("slow", target, delay_ms=round(delay * 1000))
+
     def start(self, node: int | Node) -> Node:
         return self._act("start", node)
 
@@ -170,6 +174,9 @@ class Cluster:
 
     def free(self, node: int | Node) -> Node:
         return self._act("free", node)
+
+    def speed_up(self, node: int | Node) -> Node:
+        return self._act("speed-up", node)
 
     def create_topic(
         self,
@@ -283,11 +290,11 @@ class Cluster:
             cause = stderr.read().decode(errors="replace").strip() or f"exit status {status}"
             raise Error("not-started", f"the cluster did not start: {cause}")
 
-    def _act(self, operation: str, target: Target) -> Node:
+    def _act(self, operation: str, target: Target, **fields: object) -> Node:
         if isinstance(target, Node):
             target = target.node
         request = target.request if isinstance(target, Role) else {"node": target}
-        return parse(Node, self._call(operation, None, **request))
+        return parse(Node, self._call(operation, None, **request, **fields))
 
     def _call(self, operation: str, timeout: float | None = None, /, **fields: object) -> Any:
         # The port of an ended cluster may belong to another program by now.

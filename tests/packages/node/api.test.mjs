@@ -58,6 +58,7 @@ test("nodes break and recover", async (t) => {
     ["pause", "resume", klamm.controller(), "paused"],
     ["cut", "reconnect", klamm.transactionCoordinator("billing-1"), "cut"],
     ["fill", "free", 2, "full"],
+    ["slow", "speedUp", 3, "running"],
   ]) {
     const node = await cluster[fault](target);
     assert.equal((await cluster.find(node)).state, state);

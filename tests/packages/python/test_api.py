@@ -141,13 +141,14 @@ def test_nodes_break_and_recover(klamm_cluster: klamm.Cluster) -> None:
         (cluster.pause, cluster.resume, klamm.controller(), "paused"),
         (cluster.cut, cluster.reconnect, klamm.transaction_coordinator("billing-1"), "cut"),
         (cluster.fill, cluster.free, 2, "full"),
+        (cluster.slow, cluster.speed_up, 3, "running"),
     ]:
         node = fault(target)
         assert node.state == cluster.find(node).state == state
         assert undo(node).state == "running"
         cluster.heal()
         cluster.write("orders", [state])
-    assert len(cluster.read("orders")) == 5
+    assert len(cluster.read("orders")) == 6
     assert cluster.add_node().node == 4
     assert [node.state for node in cluster.status().nodes] == ["running"] * 4
     first, *later = cluster.events()

@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use crate::any_fault::basic;
 use crate::{
     Aborted, Action, AddNode, AnyFault, ClearFaults, CreatedTopic, Error, Event, Events, EventsAfter, Fault, Faults,
-    Group, Info, InjectedFault, Members, NewRecord, NewTopic, Node, Position, Problem, Read, Record, Records, Target,
-    Topic, WaitForConsumers, WaitForFault, WaitForGroup, Write,
+    Group, Info, InjectedFault, Members, NewRecord, NewTopic, Node, Position, Problem, Read, Record, Records, SlowNode,
+    SlowNodes, Target, Topic, WaitForConsumers, WaitForFault, WaitForGroup, Write,
 };
 
 /// How much longer than an operation's timeout its response may take.
@@ -143,6 +143,21 @@ impl Control {
 
     pub async fn free(&self, node: i32) -> Result<Node, Error> {
         self.act(Action::Free, node).await
+    }
+
+    /// Delays each of the node's disk syncs, until [`Control::speed_up`]. The node's state stays `running`.
+    pub async fn slow(&self, target: impl Into<Target>, delay: Duration) -> Result<Node, Error> {
+        let mut request = serde_json::to_value(target.into())?;
+        request["delay_ms"] = json!(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
+        self.call("slow", request).await
+    }
+
+    pub async fn speed_up(&self, node: i32) -> Result<Node, Error> {
+        self.call("speed-up", Target::Node(node)).await
+    }
+
+    pub async fn slow_nodes(&self) -> Result<Vec<SlowNode>, Error> {
+        Ok(self.call::<SlowNodes>("slow-nodes", ()).await?.nodes)
     }
 
     pub async fn create_topic(&self, topic: impl Into<NewTopic>) -> Result<CreatedTopic, Error> {

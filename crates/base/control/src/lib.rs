@@ -9,6 +9,7 @@ mod cluster;
 mod error;
 mod faults;
 mod launch;
+mod slow;
 mod topics;
 
 pub use any_fault::{AnyFault, AnyFaultKind};
@@ -17,6 +18,7 @@ pub use cluster::{Action, AddNode, Event, EventKind, Events, EventsAfter, Info, 
 pub use error::{Code, Error, Problem};
 pub use faults::{ClearFaults, Fault, FaultKind, Faults, InjectedFault, WaitForFault};
 pub use launch::{DevCluster, Launch};
+pub use slow::{SlowNode, SlowNodes};
 pub use topics::{
     Aborted, CreatedTopic, Group, Header, Members, NewRecord, NewTopic, Position, Read, Record, Records, Topic,
     WaitForConsumers, WaitForGroup, Write,

@@ -28,6 +28,8 @@ mod portable {
     pub mod socket;
 }
 
+pub mod slow_disk;
+
 #[cfg(test)]
 mod tests;
 

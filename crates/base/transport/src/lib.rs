@@ -27,4 +27,4 @@ pub use network::{Network, Socket};
 pub use ports::reserve_port;
 pub use round_trips::RoundTrips;
 pub use tcp::{Tcp, tcp};
-pub use wall_clock::{WallClock, WallTime, system_time};
+pub use wall_clock::{Expiry, WallClock, WallTime, system_time};

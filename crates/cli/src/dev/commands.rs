@@ -45,6 +45,16 @@ pub enum Command {
     Fill(Victim),
     /// Stop simulating a full disk on a node.
     Free(Id),
+    /// Simulate a slow disk on a node, by delaying each of its syncs.
+    Slow {
+        #[command(flatten)]
+        victim: Victim,
+        /// How much longer each sync takes.
+        #[arg(long, value_name = "DURATION", default_value = "600ms", value_parser = units::parse_duration)]
+        delay: Duration,
+    },
+    /// Stop simulating a slow disk on a node.
+    SpeedUp(Id),
     /// Make the next matching requests fail or wait, or lose their responses.
     Inject(Injection),
     /// List the injected request faults, and how often each has fired.
@@ -170,6 +180,16 @@ async fn perform(control: &Control, command: Command) -> Shown {
         Command::Start(id) => (Action::Start, id.node.into()),
         Command::Reconnect(id) => (Action::Reconnect, id.node.into()),
         Command::Free(id) => (Action::Free, id.node.into()),
+        Command::Slow { victim, delay } => {
+            let klamm_control::Node { node, state, .. } = control.slow(victim.target(), delay).await?;
+            let text = format!("delaying each sync of node {node} by {} ms", delay.as_millis());
+            return Ok((json!({"node": node, "state": state}), text));
+        }
+        Command::SpeedUp(id) => {
+            let klamm_control::Node { node, state, .. } = control.speed_up(id.node).await?;
+            let text = format!("stopped simulating a slow disk on node {node}");
+            return Ok((json!({"node": node, "state": state}), text));
+        }
         Command::Status => return status(control).await,
         Command::Add { controller } => return add(control, AddNode { controller }).await,
         Command::Inject(injection) => return inject(control, injection).await,
@@ -215,8 +235,25 @@ async fn status(control: &Control) -> Shown {
         &["NODE", "STATE", "KAFKA", "HTTP"],
         &["node", "state", "kafka", "http"],
     );
-    let text = format!("bootstrap {}\n{table}", info.bootstrap);
-    Ok((json!({"bootstrap": info.bootstrap, "nodes": nodes}), text))
+    let slow = match control.slow_nodes().await {
+        // The cluster runs an older version.
+        Err(error) if error.code() == Some(Code::NotFound) => Vec::new(),
+        answer => answer?,
+    };
+    let mut lines = vec![
+        format!("bootstrap {}", info.bootstrap),
+        table.to_string().trim_end().to_owned(),
+    ];
+    lines.extend(slow.iter().map(|slow| {
+        format!(
+            "node {} is slow: each sync takes {} ms longer",
+            slow.node, slow.delay_ms
+        )
+    }));
+    Ok((
+        json!({"bootstrap": info.bootstrap, "nodes": nodes, "slow_nodes": slow}),
+        lines.join("\n"),
+    ))
 }
 
 async fn add(control: &Control, wanted: AddNode) -> Shown {

@@ -107,7 +107,7 @@ impl Process {
             (Some(how), _) if how.starts_with("signal: 9") => State::Killed,
             (Some(_), _) => State::Stopped,
             _ if klamm_os::process::status(self.id).is_some_and(|status| status.is_paused) => State::Paused,
-            (_, Simulated::Nothing) => State::Running,
+            (_, Simulated::Nothing | Simulated::Slow { .. }) => State::Running,
             (_, Simulated::Cut) => State::Cut,
             (_, Simulated::Full) => State::Full,
         }
@@ -115,6 +115,11 @@ impl Process {
 
     pub fn simulated(&self) -> Simulated {
         self.confirmed.borrow().simulated
+    }
+
+    /// The delay of a slow node's syncs.
+    pub fn sync_delay_ms(&self) -> Option<u64> {
+        self.simulated().sync_delay_ms().filter(|_| self.ended().is_none())
     }
 
     /// Returns when the node has confirmed the fault, or has ended.
@@ -134,7 +139,7 @@ impl Process {
         self.signal(Signal::KILL);
     }
 
-    /// Also ends a pause, a cut or a full disk, which would keep the node from stopping in order.
+    /// Also ends a pause or a simulated fault, which would keep the node from stopping in order.
     pub fn terminate(&self) {
         self.is_ending.store(true, Ordering::Relaxed);
         self.signal(Signal::CONT);
@@ -225,7 +230,7 @@ async fn copy_log(stderr: ChildStderr, mut file: File, node: i32, shared: Arc<Sh
     let mut lines = BufReader::new(stderr).lines();
     let mut last_words = None;
     while let Ok(Some(line)) = lines.next_line().await {
-        // A write error must not stop the copying: the node would block on a full pipe.
+        // A write error must not stop the copying: the events would miss the later lines.
         let _ = writeln!(file, "{line}");
         if shared.echoes {
             crate::output::note(format_args!("node-{node} | {line}"));

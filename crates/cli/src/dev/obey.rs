@@ -81,9 +81,10 @@ impl Orders {
             Order::Simulate(fault) => {
                 match fault {
                     Simulated::Cut => cut::cut_off(),
-                    Simulated::Nothing | Simulated::Full => cut::reconnect(),
+                    Simulated::Nothing | Simulated::Full | Simulated::Slow { .. } => cut::reconnect(),
                 }
                 space::pretend_full(fault == Simulated::Full);
+                klamm_os::slow_disk::set_delay_ms(fault.sync_delay_ms().unwrap_or(0));
                 tracing::info!("simulated for klamm dev: this node {}", fault.predicate());
                 report(&Report::Simulating(fault));
             }

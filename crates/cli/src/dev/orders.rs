@@ -42,15 +42,24 @@ pub enum Simulated {
     Nothing,
     Cut,
     Full,
+    Slow { delay_ms: u64 },
 }
 
 impl Simulated {
     /// Completes a sentence about the node.
     pub fn predicate(self) -> &'static str {
         match self {
-            Simulated::Nothing => "is not cut off and has free disk space",
+            Simulated::Nothing => "has no simulated fault",
             Simulated::Cut => "is cut off",
             Simulated::Full => "has a full disk",
+            Simulated::Slow { .. } => "has a slow disk",
+        }
+    }
+
+    pub fn sync_delay_ms(self) -> Option<u64> {
+        match self {
+            Simulated::Slow { delay_ms } => Some(delay_ms),
+            Simulated::Nothing | Simulated::Cut | Simulated::Full => None,
         }
     }
 }

@@ -27,8 +27,10 @@ pub async fn ready(node: &Node, id: i32) {
          [KafkaServer id={id}] started (kafka.server.KafkaServer)\n\
          [KafkaRaftServer nodeId={id}] Kafka Server started (Klamm)"
     );
-    // Unlike a command, a node keeps running when the reader has closed the pipe.
-    if let Err(error) = writeln!(std::io::stdout(), "{lines}") {
-        tracing::warn!(%error, "the ready lines could not be printed");
-    }
+    // Unlike a command, a node keeps running when the pipe is closed or full.
+    tokio::task::spawn_blocking(move || {
+        if let Err(error) = writeln!(std::io::stdout(), "{lines}") {
+            tracing::warn!(%error, "the ready lines could not be printed");
+        }
+    });
 }

@@ -1,13 +1,17 @@
-//! A node's log: the filter that `log_level` describes, and the output format.
+//! A node's log: the filter that `log_level` describes, and the output format. All lines pass through [`log_queue`].
 
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::panic::PanicHookInfo;
 use std::sync::Arc;
 
 use anyhow::Context;
+use klamm_broker::log_queue::{self, AUDIT_TARGET, Class};
 use klamm_kafka::LoggerLevels;
 use klamm_metadata::config::LOG_LEVEL;
 use klamm_node::Node;
 use klamm_types::NodeId;
 use tokio::sync::watch;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
@@ -32,7 +36,7 @@ pub struct Log {
 pub fn start(level: &str, format: &str) -> anyhow::Result<Log> {
     let (filter, handle) = reload::Layer::new(log_filter(level)?);
     let registry = tracing_subscriber::registry().with(filter);
-    let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let layer = tracing_subscriber::fmt::layer().with_writer(Queued(Class::Ordinary));
     let started = match format {
         "json" => registry.with(layer.json().flatten_event(true)).try_init(),
         _ => {
@@ -41,17 +45,57 @@ pub fn start(level: &str, format: &str) -> anyhow::Result<Log> {
         }
     };
     started.context("setting up logging")?;
+    log_queue::start().context("starting the thread for logging")?;
+    std::panic::set_hook(Box::new(log_panic));
     Ok(Log {
         handle,
         initial: level.to_owned(),
     })
 }
 
+/// Replaces the default hook, which would block on a full pipe. The process may end right after a panic.
+fn log_panic(panic: &PanicHookInfo<'_>) {
+    let thread = std::thread::current();
+    let mut text = format!("thread '{}' {panic}\n", thread.name().unwrap_or("<unnamed>"));
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        text = format!("{text}stack backtrace:\n{backtrace}");
+    }
+    log_queue::write(Class::Urgent, text.as_bytes());
+    log_queue::flush();
+}
+
+/// Queues lines of one class. The formatter passes each line in a single write.
+struct Queued(Class);
+
+impl MakeWriter<'_> for Queued {
+    type Writer = Queued;
+
+    fn make_writer(&self) -> Queued {
+        Queued(self.0)
+    }
+
+    fn make_writer_for(&self, event: &tracing::Metadata<'_>) -> Queued {
+        Queued(Class::of(event))
+    }
+}
+
+impl std::io::Write for Queued {
+    fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
+        log_queue::write(self.0, line);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
 impl Log {
     /// Applies `log.level` from the metadata and the levels of the broker's loggers, whenever they change.
     pub async fn follow(self, node: Arc<Node>, id: NodeId, loggers: Option<watch::Receiver<LoggerLevels>>) {
         // A client must not be able to switch off the record of its own changes.
-        let is_audited = tracing::enabled!(target: "klamm_audit", tracing::Level::INFO);
+        let is_audited = tracing::enabled!(target: AUDIT_TARGET, tracing::Level::INFO);
         let audit = if is_audited { ",klamm_audit=info" } else { "" };
         let mut loggers = loggers.unwrap_or_else(|| watch::Sender::default().subscribe());
         let mut images = node.image_changes();

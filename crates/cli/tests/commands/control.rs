@@ -51,6 +51,33 @@ fn http(url: &str, request: &str, headers: &str) -> String {
 }
 
 #[tokio::test]
+async fn a_slow_node_delays_writes_until_it_is_healed() {
+    // Temporary clusters have no journal by default. A single data thread writes it with io_uring.
+    for journal_bytes in [0, 4 << 20] {
+        let one = launch().nodes(1).set("partition_threads", 1);
+        let cluster = one.set("journal_bytes", journal_bytes).start().await.unwrap();
+        let write = async || cluster.write("orders", [NewRecord::new("key", "value")]).await.unwrap();
+        // A segment's first batch bypasses the journal, and the journal's first write bypasses io_uring.
+        write().await;
+        write().await;
+        let delay = std::time::Duration::from_millis(300);
+        let slow = cluster.slow(Target::leader("orders", 0), delay).await.unwrap();
+        assert_eq!(slow.state, State::Running);
+        assert_eq!(cluster.slow_nodes().await.unwrap()[0].delay_ms, 300);
+        let began = std::time::Instant::now();
+        write().await;
+        assert!(began.elapsed() >= delay);
+        assert_eq!(cluster.fill(1).await.unwrap_err().code(), Some(Code::Refused));
+        assert_eq!(
+            cluster.slow(1, delay * 1000).await.unwrap_err().code(),
+            Some(Code::Invalid)
+        );
+        cluster.heal().await.unwrap();
+        assert!(cluster.slow_nodes().await.unwrap().is_empty());
+    }
+}
+
+#[tokio::test]
 async fn nodes_are_broken_by_their_roles_and_healed() {
     let cluster = launch().set("num.partitions", 2).start().await.unwrap();
     assert_eq!(cluster.create_topic("orders").await.unwrap().partitions, 2);

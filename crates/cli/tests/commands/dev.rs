@@ -236,7 +236,9 @@ fn a_node_that_is_cut_off_is_silent_until_it_is_reconnected() {
     streams.iter().for_each(ask_for_versions);
     for (action, node, reason) in [
         ("fill", "2", "cannot fill the disk of node 2: it is cut off"),
-        ("reconnect", "1", "it is not cut off and has free disk space"),
+        ("slow", "2", "cannot delay the syncs of node 2 by 600 ms: it is cut off"),
+        ("reconnect", "1", "it has no simulated fault"),
+        ("speed-up", "1", "it has no simulated fault"),
         ("cut", "9", "there is no node 9"),
     ] {
         let refused = act(folder, action, node);
@@ -263,7 +265,7 @@ fn a_node_that_is_cut_off_is_silent_until_it_is_reconnected() {
         assert_eq!(head[4..], [0, 0, 0, 7], "the answer to what was asked meanwhile");
     }
     // It can be stopped while it is cut off, and starts without the fault.
-    for action in ["cut", "stop", "start", "fill", "free"] {
+    for action in ["cut", "stop", "start", "fill", "free", "slow", "speed-up"] {
         act(folder, action, "2").good();
     }
 }

@@ -4,6 +4,7 @@
 
 mod backup;
 mod certificates;
+mod collectors;
 mod control;
 mod deadletter;
 mod deleted_topics;

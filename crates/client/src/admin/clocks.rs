@@ -14,6 +14,10 @@ pub struct NodeClock {
     pub skew_ms: Option<i64>,
     /// A node with this clock deletes nothing for its age.
     pub pauses_expiry: bool,
+    /// How far this clock has jumped forward, while a jump of the majority's time delays expiry. Otherwise 0.
+    pub jump_ms: i64,
+    /// How much longer a jump of the majority's time delays expiry. 0 without such a jump.
+    pub delay_ms: i64,
 }
 
 impl Admin {
@@ -44,6 +48,8 @@ impl Admin {
             node: NodeId(clock.node_id),
             skew_ms: clock.has_majority.then_some(clock.skew_ms),
             pauses_expiry: clock.pauses_expiry,
+            jump_ms: clock.jump_ms,
+            delay_ms: clock.delay_ms,
         });
         Ok(clocks.collect())
     }

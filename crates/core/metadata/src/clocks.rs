@@ -3,7 +3,11 @@
 //! A clock is represented by its *origin*: the time that it showed when this node's monotonic clock began. Origins that
 //! were measured at different moments are comparable, and only a jump changes them.
 
+mod jumps;
+
 use klamm_types::Timestamp;
+
+pub use jumps::{Jump, JumpWatch};
 
 /// What another node answered when it was asked for the time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,6 +15,7 @@ pub mod data_threads;
 pub mod disk_threads;
 pub mod grpc;
 pub mod log_limit;
+pub mod log_queue;
 pub mod memory;
 pub mod metrics;
 pub mod mirror_port;

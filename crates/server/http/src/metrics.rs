@@ -137,6 +137,8 @@ mod tests {
             assert!(definition.help.ends_with('.'), "{name}: {}", definition.help);
             let gauges = [
                 "klamm_clock_skew_seconds",
+                "klamm_clock_expiry_delay_seconds",
+                "klamm_clock_jump_seconds",
                 "klamm_grpc_round_trip_seconds",
                 "klamm_backup_possible_loss_seconds",
                 "klamm_backup_max_loss_seconds",

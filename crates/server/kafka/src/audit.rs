@@ -17,6 +17,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use klamm_broker::log_queue::AUDIT_TARGET as TARGET;
 use klamm_coordinator::streams::InternalTopic;
 use klamm_types::ErrorCode;
 use klamm_wire::ApiKey;
@@ -29,8 +30,6 @@ use crate::context::Client;
 use crate::log_repeats::Repeats;
 use crate::net::request::{Answer, Reply, Request};
 
-/// Filters of the log name it.
-const TARGET: &str = "klamm_audit";
 /// Lines of each user in a period; further ones are left out, and a line says so.
 const LINES_MAX: usize = 1000;
 const PERIOD: Duration = Duration::from_secs(10);

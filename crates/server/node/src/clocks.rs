@@ -2,9 +2,13 @@
 //!
 //! If more than half of the readable clocks, and at least two, agree within `clock_skew_ms_max`, their median is the
 //! majority's time. That time stays valid while the other nodes are down. `LogAppendTime` and the limits on record
-//! timestamps use the later of the majority's time and the node's own.
+//! timestamps use the later of the majority's time and the node's own. A forward jump of the majority's time delays
+//! expiry; see [`JumpWatch`].
+
+mod stored_jump;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,10 +18,10 @@ use klamm_broker::metrics::{Family, Value};
 use klamm_broker::published_image::PublishedImage;
 use klamm_controller::ControllerClient;
 use klamm_metadata::Image;
-use klamm_metadata::clocks::{Answer, Verdict, judge};
+use klamm_metadata::clocks::{Answer, Jump, JumpWatch, Verdict, judge};
 use klamm_proto::reachability::v1::ReadClockRequest;
 use klamm_proto::reachability::v1::reachability_client::ReachabilityClient;
-use klamm_transport::{Dialer, WallClock, WallTime, system_time};
+use klamm_transport::{Dialer, Expiry, WallClock, WallTime, system_time};
 use klamm_types::{NodeId, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -30,8 +34,12 @@ klamm_broker::definitions! {
     "klamm_";
     /// How far this node's clock is ahead of the majority's. Absent while no majority is known.
     SKEW = "clock_skew_seconds": Gauge, "seconds", [];
-    /// 1 while the node deletes nothing for its age, because no majority confirms its clock.
+    /// 1 while the node deletes nothing for its age, because no majority confirms its clock or the time has jumped.
     PAUSED = "clock_expiry_paused": Gauge, "", [];
+    /// How much longer a forward jump of the majority's time delays expiry on this node.
+    DELAY = "clock_expiry_delay_seconds": Gauge, "seconds", [];
+    /// How far this node's own clock has jumped forward, during that delay. Otherwise 0.
+    JUMP = "clock_jump_seconds": Gauge, "seconds", [];
 }
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -53,6 +61,10 @@ pub(crate) struct Clocks {
     dialer: Dialer,
     /// The peers' clocks at the last comparison.
     others: Mutex<Vec<NodeClock>>,
+    data_dir: PathBuf,
+    jump_delay_ms: u64,
+    /// The jump that delays expiry.
+    jump: watch::Sender<Option<Jump>>,
 }
 
 struct Peer {
@@ -61,6 +73,16 @@ struct Peer {
     channel: Option<Channel>,
     /// The time that the peer has just reported, and when.
     reading: Option<(Timestamp, Instant)>,
+}
+
+/// Why expiry is paused.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pause {
+    None,
+    Unconfirmed,
+    Skew,
+    OwnJump,
+    OthersJump,
 }
 
 impl Clocks {
@@ -72,22 +94,42 @@ impl Clocks {
             controllers: controllers.map(|voter| (voter.node, voter.authority())).collect(),
             dialer,
             others: Mutex::default(),
+            data_dir: config.data_dir.clone(),
+            jump_delay_ms: config.clock_jump_delay_ms,
+            jump: watch::Sender::new(stored_jump::read(&config.data_dir)),
         })
     }
 
     /// This node's clock, followed by the peers' clocks as this node sees them.
     pub fn describe(&self) -> Vec<NodeClock> {
-        [&[described(self.node, self.wall.now())], &self.others.lock()[..]].concat()
+        [&[self.described(self.node, self.wall.now())], &self.others.lock()[..]].concat()
     }
 
     pub fn families(&self) -> Vec<Family> {
-        let now = self.wall.now();
-        let mut families = vec![Family::single(&PAUSED, Value::Gauge(f64::from(now.pauses_expiry)))];
-        families.extend(
-            now.skew_ms
-                .map(|ms| Family::single(&SKEW, Value::Gauge(ms as f64 / 1000.0))),
-        );
+        let own = self.described(self.node, self.wall.now());
+        let seconds = |definition, ms: i64| Family::single(definition, Value::Gauge(ms as f64 / 1000.0));
+        let mut families = vec![
+            Family::single(&PAUSED, Value::Gauge(f64::from(own.pauses_expiry))),
+            seconds(&DELAY, own.delay_ms),
+            seconds(&JUMP, own.jump_ms),
+        ];
+        families.extend(own.skew_ms.map(|ms| seconds(&SKEW, ms)));
         families
+    }
+
+    fn described(&self, node: NodeId, time: WallTime) -> NodeClock {
+        let jump = self.jump.borrow().zip(time.skew_ms);
+        // A clock that has stayed behind the majority's jump has not jumped.
+        let jump_ms = jump.map(|(jump, skew_ms)| jump.size_ms.saturating_add(skew_ms));
+        NodeClock {
+            node,
+            skew_ms: time.skew_ms,
+            pauses_expiry: time.pauses_expiry,
+            jump_ms: jump_ms
+                .filter(|&ms| ms > 0 && ms.unsigned_abs() > self.wall.skew_max_ms())
+                .unwrap_or(0),
+            delay_ms: jump.map_or(0, |(jump, _)| jump.ends.0.saturating_sub(time.time.0).max(1)),
+        }
     }
 
     /// Compares the clocks until the node stops.
@@ -98,7 +140,9 @@ impl Clocks {
         mut stop: watch::Receiver<bool>,
     ) {
         let (began, mut images) = (Instant::now(), published.watch());
-        let mut has_warned = false;
+        let mut jumps = JumpWatch::new(self.wall.skew_max_ms(), self.jump_delay_ms, *self.jump.borrow());
+        tokio::spawn(stored_jump::keep(self.data_dir.clone(), self.jump.subscribe()));
+        let mut logged = Pause::None;
         loop {
             let image = published.image();
             let mut peers = self.choose(client.voters(), &image);
@@ -106,17 +150,16 @@ impl Clocks {
             let knows_peers = !peers.is_empty() || image.cluster_id().is_some();
             drop(image);
             if knows_peers {
-                self.compare(&mut peers).await;
+                self.compare(&mut peers, &mut jumps).await;
             }
-            let now = self.wall.now();
-            if now.pauses_expiry != has_warned && (now.skew_ms.is_some() || began.elapsed() > QUIET_START) {
-                has_warned = now.pauses_expiry;
-                log(now);
+            let now = self.described(self.node, self.wall.now());
+            if Pause::of(&now) != logged && (now.skew_ms.is_some() || began.elapsed() > QUIET_START) {
+                logged = Pause::of(&now);
+                log(&now);
             }
-            let pause = if now.pauses_expiry {
-                INTERVAL_WHILE_PAUSED
-            } else {
-                INTERVAL
+            let pause = match Pause::of(&now) {
+                Pause::None | Pause::OwnJump | Pause::OthersJump => INTERVAL,
+                Pause::Skew | Pause::Unconfirmed => INTERVAL_WHILE_PAUSED,
             };
             tokio::select! {
                 _ = stop.changed() => return,
@@ -146,17 +189,24 @@ impl Clocks {
         chosen.take(PEERS_MAX).map(peer).collect()
     }
 
-    async fn compare(&self, peers: &mut [Peer]) {
+    async fn compare(&self, peers: &mut [Peer], jumps: &mut JumpWatch) {
         let answers = join_all(peers.iter_mut().map(|peer| peer.ask(&self.wall))).await;
         let own = self.wall.origin_of(system_time(), Instant::now());
-        match judge(own, &answers, self.wall.skew_max_ms()) {
-            Verdict::Alone => self.wall.trust_system(),
-            Verdict::Majority(origin) => self.wall.follow(origin),
-            Verdict::Undecided => self.wall.watch_for_jumps(),
+        let origin = match judge(own, &answers, self.wall.skew_max_ms()) {
+            Verdict::Alone => Some(own),
+            Verdict::Majority(origin) => Some(origin),
+            Verdict::Undecided => jumps.origin(),
+        };
+        if let Some(origin) = origin {
+            let jump = jumps.observe(origin, self.wall.time_of(origin));
+            self.wall
+                .follow(origin, jump.map_or(Expiry::Allowed, |_| Expiry::Delayed));
+            self.jump
+                .send_if_modified(|known| std::mem::replace(known, jump) != jump);
         }
         let seen = |peer: &Peer| {
             peer.reading
-                .map(|(time, at)| described(peer.node, self.wall.check(time, at)))
+                .map(|(time, at)| self.described(peer.node, self.wall.check(time, at)))
         };
         *self.others.lock() = peers.iter().filter_map(seen).collect();
     }
@@ -182,23 +232,34 @@ impl Peer {
     }
 }
 
-fn described(node: NodeId, time: WallTime) -> NodeClock {
-    NodeClock {
-        node,
-        skew_ms: time.skew_ms,
-        pauses_expiry: time.pauses_expiry,
+impl Pause {
+    fn of(clock: &NodeClock) -> Pause {
+        match clock.skew_ms {
+            _ if !clock.pauses_expiry => Pause::None,
+            None => Pause::Unconfirmed,
+            Some(_) if clock.jump_ms > 0 => Pause::OwnJump,
+            Some(_) if clock.delay_ms > 0 => Pause::OthersJump,
+            Some(_) => Pause::Skew,
+        }
     }
 }
 
-fn log(now: WallTime) {
-    match now.skew_ms {
-        _ if !now.pauses_expiry => tracing::info!("this node's clock agrees with the majority's; expiry resumes"),
-        Some(skew_ms) => tracing::warn!(
-            skew_ms,
-            "the clock skew exceeds clock_skew_ms_max; retention by age, compaction and other expiry pause on this node"
+fn log(clock: &NodeClock) {
+    const EFFECT: &str = "retention by age, compaction and other expiry pause on this node";
+    let (skew_ms, delay_ms) = (clock.skew_ms, clock.delay_ms);
+    match Pause::of(clock) {
+        Pause::None => tracing::info!("this node's clock agrees with the majority's; expiry resumes"),
+        Pause::Unconfirmed => tracing::warn!("no other node confirms this node's clock; {EFFECT}"),
+        Pause::Skew => tracing::warn!(skew_ms, "the clock skew exceeds clock_skew_ms_max; {EFFECT}"),
+        Pause::OwnJump => tracing::warn!(
+            jump_ms = clock.jump_ms,
+            delay_ms,
+            "this node's clock has jumped forward, or its machine was suspended; {EFFECT} (clock_jump_delay_ms)"
         ),
-        None => tracing::warn!(
-            "no other node confirms this node's clock; retention by age, compaction and other expiry pause on this node"
+        Pause::OthersJump => tracing::warn!(
+            skew_ms,
+            delay_ms,
+            "the majority's clocks have jumped forward, but this node's clock has not; {EFFECT}"
         ),
     }
 }

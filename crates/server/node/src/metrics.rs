@@ -128,6 +128,7 @@ pub fn definitions() -> Vec<&'static Definition> {
     DEFINITIONS
         .iter()
         .chain(crate::clocks::DEFINITIONS)
+        .chain(klamm_broker::log_queue::DEFINITIONS)
         .chain(share_group_metrics::DEFINITIONS)
         .chain(storage_metrics::DEFINITIONS)
         .chain(crate::machine::metrics::DEFINITIONS)
@@ -155,6 +156,7 @@ impl Node {
         families.push(round_trips(&self.inside.dialer));
         families.extend(self.quorum().await);
         families.extend(self.clocks.families());
+        families.extend(klamm_broker::log_queue::families());
         let of_broker = self.broker.as_ref().map(|broker| broker.partitions.room());
         let found = of_broker.or_else(|| self.space.as_ref().map(|space| space.room()));
         families.extend(found.iter().flat_map(room));

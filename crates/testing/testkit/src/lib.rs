@@ -41,6 +41,6 @@ pub use in_process::Cluster;
 pub use klamm_control::{
     Access, Action, AddNode, AnyFault, AnyFaultKind, Code, Control, CreatedTopic, DevCluster, Error, Event, EventKind,
     Fault, FaultKind, Header, Info, InjectedFault, Launch, NewRecord, NewTopic, Node as DevNode, Position, Problem,
-    Read, Record, Security, State, Target, WaitForConsumers, WaitForFault,
+    Read, Record, Security, SlowNode, State, Target, WaitForConsumers, WaitForFault,
 };
 pub use klamm_verify::application::{Guarantee, Report, Verdict};

@@ -1,11 +1,13 @@
-//! Checks the nodes' clock skew.
+//! Checks the nodes' clock skew and clock jumps.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_client::admin::{Admin, ClusterBroker, NodeClock};
 
 use super::{Finding, Level};
+use crate::units;
 
 /// Clocks that agree have no finding. The check of the brokers reports a broker that does not answer.
 pub(super) async fn check(admin: &Admin, brokers: &[ClusterBroker]) -> Vec<Finding> {
@@ -20,14 +22,39 @@ pub(super) async fn check(admin: &Admin, brokers: &[ClusterBroker]) -> Vec<Findi
             }
         }
     }
-    clocks
-        .values()
-        .filter(|clock| clock.pauses_expiry)
-        .map(finding)
-        .collect()
+    let has_jump = clocks.values().any(|clock| clock.jump_ms > 0);
+    // A jump of the majority leaves the other clocks behind, through no fault of theirs.
+    let is_left_behind = |clock: &NodeClock| has_jump && clock.jump_ms == 0 && clock.skew_ms.is_some_and(|ms| ms <= 0);
+    let paused = || clocks.values().filter(|clock| clock.pauses_expiry);
+    // If all clocks have jumped alike, their machine has probably been suspended.
+    let level = if paused().any(is_left_behind) {
+        Level::Bad
+    } else {
+        Level::Warning
+    };
+    let finding = |clock: &NodeClock| {
+        if clock.jump_ms > 0 {
+            jump(clock, level)
+        } else {
+            skew(clock)
+        }
+    };
+    paused().filter(|clock| !is_left_behind(clock)).map(finding).collect()
 }
 
-fn finding(clock: &NodeClock) -> Finding {
+fn jump(clock: &NodeClock, level: Level) -> Finding {
+    let duration = |ms: i64| units::duration(Duration::from_millis(ms.unsigned_abs()));
+    let text = format!(
+        "jumped forward by {}, so expiry is delayed for another {}",
+        duration(clock.jump_ms),
+        duration(clock.delay_ms)
+    );
+    let advice = "if the date is wrong, correct it before the delay ends, or fresh data will be deleted for its age; \
+                  after a suspension of the machine, just wait";
+    Finding::wrong(level, &format!("clock of node {}", clock.node), text, advice.to_owned())
+}
+
+fn skew(clock: &NodeClock) -> Finding {
     const EFFECT: &str =
         "meanwhile the node neither compacts nor deletes anything for its age, so its disk may fill up";
     let subject = format!("clock of node {}", clock.node);

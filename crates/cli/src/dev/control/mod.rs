@@ -18,7 +18,7 @@ use axum::extract::{Path, Request, State};
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use klamm_control::{Access, Action, Code, Control, Events, EventsAfter, Info, Problem};
+use klamm_control::{Access, Action, Code, Control, Events, EventsAfter, Info, Problem, SlowNode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -48,6 +48,14 @@ pub struct Dev {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Nothing {}
+
+#[derive(Deserialize)]
+struct SlowRequest {
+    delay_ms: Option<u64>,
+    /// The other fields. They are parsed separately, because a flattened type cannot refuse unknown fields.
+    #[serde(flatten)]
+    target: Map<String, Value>,
+}
 
 impl Dev {
     pub fn new(nodes: Arc<Nodes>, address: SocketAddr) -> Arc<Dev> {
@@ -116,6 +124,13 @@ impl Dev {
         }
         match operation {
             "find" => reply(self.find(&parse(request)?, wait).await?),
+            "slow" => {
+                let SlowRequest { delay_ms, target } = parse(request)?;
+                let delay_ms = delay_ms.unwrap_or(SlowNode::DELAY_MS);
+                reply(self.slow(&parse(target.into())?, delay_ms, wait).await?)
+            }
+            "speed-up" => reply(self.speed_up(&parse(request)?, wait).await?),
+            "slow-nodes" => parse(request).and_then(|Nothing {}| reply(self.slow_nodes())),
             "add-node" => reply(self.add_node(parse(request)?, wait).await?),
             "create-topic" => reply(self.create_topic(parse(request)?, wait).await?),
             "delete-topic" => reply(self.delete_topic(parse(request)?, wait).await.map(|()| Nothing {})?),

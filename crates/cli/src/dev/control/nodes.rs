@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail, ensure};
 use klamm_client::admin::Voter;
 use klamm_client::{Client, ErrorCode, NodeId};
-use klamm_control::{Action, AddNode, ClearFaults, Code, Problem, State, Target};
+use klamm_control::{Action, AddNode, ClearFaults, Code, Problem, SlowNode, SlowNodes, State, Target};
 use klamm_types::DirectoryId;
 use rustix::process::Signal;
 use tokio::time::{Instant, timeout};
@@ -87,10 +87,7 @@ impl Dev {
             Action::Start | Action::Resume | Action::Reconnect | Action::Free
         );
         if mends && !matches!(target, Target::Node(_)) {
-            let name = action.name();
-            return Err(Code::Invalid.because(format!(
-                "{name} needs a node's id, because a broken node loses its roles"
-            )));
+            return Err(needs_id(action.name()));
         }
         let (node, process) = self.locate(target, wait).await?;
         let verb = match action {
@@ -107,14 +104,51 @@ impl Dev {
             // If the time runs out, the next check refuses the start.
             let _ = timeout(wait_max, process.end()).await;
         }
-        allowed(action, process.state()).map_err(failed)?;
+        allowed(action, &process).map_err(failed)?;
+        self.begin(&told, &node, target, wait);
+        self.apply(action, &node, &process, wait).await.map_err(failed)?;
+        self.find(&Target::Node(node.id), wait).await
+    }
+
+    fn begin(&self, told: &str, node: &Node, target: &Target, wait: &Wait) {
         match target {
-            Target::Node(_) => self.note(&told),
+            Target::Node(_) => self.note(told),
             role => self.note(&format!("{told}, {role}")),
         }
         wait.note(format!("node {} has not reacted", node.id));
-        self.apply(action, &node, &process, wait).await.map_err(failed)?;
-        self.find(&Target::Node(node.id), wait).await
+    }
+
+    /// Also changes the delay of a node that is already slow.
+    pub async fn slow(&self, target: &Target, delay_ms: u64, wait: &Wait) -> Result<klamm_control::Node, Problem> {
+        if !(1..=SlowNode::DELAY_MS_MAX).contains(&delay_ms) {
+            return Err(Code::Invalid.because(format!("the delay must be 1 to {} ms", SlowNode::DELAY_MS_MAX)));
+        }
+        let (node, process) = self.locate(target, wait).await?;
+        let told = format!("delay the syncs of node {} by {delay_ms} ms", node.id);
+        let fits = |now| matches!(now, Simulated::Nothing | Simulated::Slow { .. });
+        may_simulate(&process, fits).map_err(|error| refused(error.context(format!("cannot {told}"))))?;
+        self.begin(&told, &node, target, wait);
+        process.simulate(Simulated::Slow { delay_ms }).await;
+        Ok(self.view(&node, &process))
+    }
+
+    pub async fn speed_up(&self, target: &Target, wait: &Wait) -> Result<klamm_control::Node, Problem> {
+        let &Target::Node(id) = target else {
+            return Err(needs_id("speed-up"));
+        };
+        let (node, process) = self.node(id)?;
+        let told = format!("speed up node {id}");
+        let fits = |now| matches!(now, Simulated::Slow { .. });
+        may_simulate(&process, fits).map_err(|error| refused(error.context(format!("cannot {told}"))))?;
+        self.begin(&told, &node, target, wait);
+        process.simulate(Simulated::Nothing).await;
+        Ok(self.view(&node, &process))
+    }
+
+    pub(super) fn slow_nodes(&self) -> SlowNodes {
+        let all = self.nodes.all().into_iter();
+        let slow = all.filter_map(|(node, process)| Some(SlowNode::new(node.id, process.sync_delay_ms()?)));
+        SlowNodes { nodes: slow.collect() }
     }
 
     async fn apply(&self, action: Action, node: &Node, process: &Process, wait: &Wait) -> anyhow::Result<()> {
@@ -153,9 +187,12 @@ impl Dev {
         self.clear_faults(ClearFaults { id: None })?;
         for (node, _) in self.nodes.all() {
             let target = Target::Node(node.id);
-            // A paused node may also be cut off, or have a full disk.
+            // A paused node may also be cut off, or have a full or slow disk.
             while let Some(remedy) = remedy(&self.node(node.id)?.1) {
                 self.act(remedy, &target, wait).await?;
+            }
+            if self.node(node.id)?.1.sync_delay_ms().is_some() {
+                self.speed_up(&target, wait).await?;
             }
         }
         for (node, process) in self.nodes.all() {
@@ -206,23 +243,33 @@ impl Dev {
     }
 }
 
-fn allowed(action: Action, state: State) -> anyhow::Result<()> {
-    let simulated = match (action, state) {
-        (Action::Start, State::Killed | State::Stopped) => return Ok(()),
-        (Action::Start, _) => bail!("it is already running"),
-        (_, State::Killed | State::Stopped) => bail!("it is not running"),
-        (Action::Kill | Action::Stop | Action::Pause | Action::Resume, _) => return Ok(()),
-        (_, State::Paused) => bail!("it is paused"),
-        (_, State::Running) => Simulated::Nothing,
-        (_, State::Cut) => Simulated::Cut,
-        (_, State::Full) => Simulated::Full,
-    };
-    let expected = match action {
-        Action::Reconnect => Simulated::Cut,
-        Action::Free => Simulated::Full,
-        _ => Simulated::Nothing,
-    };
-    ensure!(simulated == expected, "it {}", simulated.predicate());
+fn needs_id(operation: &str) -> Problem {
+    Code::Invalid.because(format!(
+        "{operation} needs a node's id, because a broken node loses its roles"
+    ))
+}
+
+fn allowed(action: Action, process: &Process) -> anyhow::Result<()> {
+    let has_ended = process.ended().is_some();
+    match action {
+        Action::Start => ensure!(has_ended, "it is already running"),
+        Action::Kill | Action::Stop | Action::Pause | Action::Resume => ensure!(!has_ended, "it is not running"),
+        Action::Cut | Action::Fill => may_simulate(process, |now| now == Simulated::Nothing)?,
+        Action::Reconnect => may_simulate(process, |now| now == Simulated::Cut)?,
+        Action::Free => may_simulate(process, |now| now == Simulated::Full)?,
+    }
+    Ok(())
+}
+
+/// Checks that the node can follow an order, and that its present fault fits the order.
+fn may_simulate(process: &Process, fits: impl Fn(Simulated) -> bool) -> anyhow::Result<()> {
+    match process.state() {
+        State::Killed | State::Stopped => bail!("it is not running"),
+        State::Paused => bail!("it is paused"),
+        State::Running | State::Cut | State::Full => {}
+    }
+    let simulated = process.simulated();
+    ensure!(fits(simulated), "it {}", simulated.predicate());
     Ok(())
 }
 

@@ -29,7 +29,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use axum::{Json, Router};
 use futures_util::stream;
-use klamm_control::{Action, Control, EventKind, Target};
+use klamm_control::{Action, Code, Control, EventKind, SlowNode, Target};
 use klamm_http::{is_of_other_site, protect};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -72,7 +72,7 @@ struct Done {
 #[derive(Serialize)]
 struct NodeView {
     id: i32,
-    state: klamm_control::State,
+    state: Value,
     address: String,
 }
 
@@ -255,12 +255,18 @@ async fn state(State(panel): State<Arc<Panel>>) -> Response {
 }
 
 async fn change_node(State(panel): State<Arc<Panel>>, Path((node, action)): Path<(i32, String)>) -> Response {
-    let Some(action) = Action::named(&action) else {
-        let known = "a node can be killed, stopped, paused, resumed, started, cut, reconnected, filled and freed";
-        return problem(StatusCode::NOT_FOUND, known);
-    };
     let (target, wait) = (Target::Node(node), Wait::new(Control::TIMEOUT));
-    match wait.limit(action.name(), panel.dev.act(action, &target, &wait)).await {
+    let change = async {
+        match (Action::named(&action), action.as_str()) {
+            (Some(action), _) => panel.dev.act(action, &target, &wait).await,
+            (None, "slow") => panel.dev.slow(&target, SlowNode::DELAY_MS, &wait).await,
+            (None, "speed-up") => panel.dev.speed_up(&target, &wait).await,
+            (None, _) => Err(Code::NotFound.because(
+                "a node can be killed, stopped, paused, resumed, started, cut, reconnected, filled, freed, slowed and sped up",
+            )),
+        }
+    };
+    match wait.limit(&action, change).await {
         Ok(_) => StatusCode::NO_CONTENT.into_response(),
         Err(failed) => problem(control::status_of(failed.code), &failed.message),
     }
@@ -294,7 +300,10 @@ impl Panel {
     fn state(&self) -> PanelState {
         let nodes = self.dev.nodes.all().into_iter().map(|(node, process)| NodeView {
             id: node.id,
-            state: process.state(),
+            state: match process.state() {
+                klamm_control::State::Running if process.sync_delay_ms().is_some() => json!("slow"),
+                state => json!(state),
+            },
             address: node.kafka,
         });
         let actions = self

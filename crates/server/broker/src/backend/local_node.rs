@@ -36,6 +36,10 @@ pub struct NodeClock {
     /// `None` while no majority is known.
     pub skew_ms: Option<i64>,
     pub pauses_expiry: bool,
+    /// How far this clock has jumped forward, while the majority's jump delays expiry. Otherwise 0.
+    pub jump_ms: i64,
+    /// The rest of that delay.
+    pub delay_ms: i64,
 }
 
 /// One setting of this node, as DescribeConfigs shows it.

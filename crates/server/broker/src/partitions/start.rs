@@ -302,6 +302,7 @@ async fn run_worker(worker: Worker) {
     let outcome = std::panic::AssertUnwindSafe(worker.run()).catch_unwind().await;
     if outcome.is_err() {
         tracing::error!("a partition worker panicked; aborting the process");
+        crate::log_queue::flush();
         std::process::abort();
     }
 }

@@ -309,7 +309,7 @@ export interface DevState {
 
 export interface DevNode {
   id: number;
-  state: "running" | "cut" | "full" | "paused" | "killed" | "stopped";
+  state: "running" | "cut" | "full" | "slow" | "paused" | "killed" | "stopped";
   address: string;
 }
 

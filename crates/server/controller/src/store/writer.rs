@@ -119,6 +119,7 @@ impl Disk {
         let change = mark.next();
         self.db.apply(change.row())?;
         self.db.flush()?;
+        klamm_os::slow_disk::wait();
         data.sync_data()?;
         mark.acknowledge(change)
     }

@@ -30,15 +30,30 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_broker::api::PartitionError;
 use klamm_types::ErrorCode;
 use klamm_wire::ELEMENTS_MAX;
 
-use crate::net::request::RequestError;
+use crate::context::Client;
+use crate::net::request::{Request, RequestError};
 
 /// The length of the longest valid topic name.
 const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// The total length of the distinct names in a state or type filter. Every shard gets a copy of the filter.
 const FILTER_BYTES_MAX: usize = 1024;
+
+/// The error for every partition of a Produce request whose records were discarded.
+pub(super) fn refused_for_size(client: &Client, request: &Request) -> Option<PartitionError> {
+    let (bytes, bytes_max) = (request.oversize_bytes?, client.shared.settings.request_bytes_max);
+    let text = format!("a request of {bytes} bytes exceeds socket_request_bytes_max ({bytes_max})");
+    if let Some(missed) = client.shared.limit_log.may_log() {
+        tracing::warn!(peer = %client.peer, missed, "refused a producer's records: {text}");
+    }
+    Some(PartitionError {
+        message: Some(text),
+        ..ErrorCode::MessageTooLarge.into()
+    })
+}
 
 /// Limits the partitions of a request, given each topic's name and partition count. The decoder does not limit the
 /// total of plain partition numbers.

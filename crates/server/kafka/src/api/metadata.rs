@@ -345,6 +345,8 @@ fn clocks(client: &Client) -> Vec<DescribedClock> {
         has_majority: clock.skew_ms.is_some(),
         skew_ms: clock.skew_ms.unwrap_or(0),
         pauses_expiry: clock.pauses_expiry,
+        jump_ms: clock.jump_ms,
+        delay_ms: clock.delay_ms,
     });
     described.collect()
 }

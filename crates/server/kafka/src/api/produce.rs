@@ -31,10 +31,10 @@ use crate::prompts::{Prompt, Role};
 use crate::topics::{self, TopicKey};
 
 use super::brokers::Hints;
-use super::limits::check_partitions;
+use super::limits::{check_partitions, refused_for_size};
 
 /// From this version on, topics are named by id.
-const BY_ID_FROM: i16 = 13;
+pub(crate) const BY_ID_FROM: i16 = 13;
 const LEADER_HINTS_FROM: i16 = 10;
 const ZSTD_FROM: i16 = 7;
 /// From this version on, clients know TRANSACTION_ABORTABLE.
@@ -85,7 +85,7 @@ pub(crate) async fn start(client: Arc<Client>, mut request: Request) -> Result<S
                 TransactionVersion::V1
             },
         }),
-        refused: refused_as_a_whole(&produce, &access),
+        refused: refused_for_size(&client, &request).or_else(|| refused_as_a_whole(&produce, &access)),
         has_transactions: image.has_transactions(),
         writes_internal: request.client_id() == Some(INTERNAL_WRITER),
         sender: client.sender(request.client_id().unwrap_or_default()),

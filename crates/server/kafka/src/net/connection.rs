@@ -97,7 +97,10 @@ impl Connection {
         } else {
             (Some(Instant::now() + LOGIN_MAX), LOGIN_BYTES_MAX, &shared.login_budget)
         };
-        let reader = FrameReader::new(budget.clone(), frame_bytes_max);
+        let mut reader = FrameReader::new(budget.clone(), frame_bytes_max);
+        if login_until.is_none() {
+            reader.note_login();
+        }
         Self {
             stream,
             client,
@@ -266,7 +269,8 @@ impl Connection {
             return Ok(None);
         };
         self.silent_since = None;
-        self.client.shared.metrics.received_bytes.add(frame.bytes.len() as u64);
+        let received_bytes = frame.oversize_bytes.unwrap_or(frame.bytes.len());
+        self.client.shared.metrics.received_bytes.add(received_bytes as u64);
         if self.client.session.awaits_raw_message() {
             self.alone = Some(ApiKey::SaslAuthenticate);
             self.in_flight
@@ -278,6 +282,7 @@ impl Connection {
             .session
             .admits(request.key, self.last_active.into_std())
             .map_err(RequestError::from)?;
+        request.oversize_bytes = frame.oversize_bytes;
         request.entries_max = self.client.shared.settings.request_entries_max;
         request.account = Account::for_request(&self.client, request.key, request.client_id());
         if request.key == ApiKey::Produce && !self.update_pause() {
@@ -364,6 +369,7 @@ impl Connection {
         if session.is_open() {
             (self.login_until, self.token_permit) = (None, None);
             self.reader.allow(shared.settings.request_bytes_max, &shared.budget);
+            self.reader.note_login();
         } else if session.awaits_token() && self.token_permit.is_none() {
             // Without a permit, only a short token can be shown.
             self.token_permit = shared.token_limit.take(self.client.peer.ip());

@@ -10,6 +10,7 @@ use klamm_broker::memory::{Budget, Exhausted, Hold};
 use tokio::io::AsyncRead;
 use tokio::net::TcpStream;
 
+use super::oversize::{self, Oversize, Unanswerable};
 use super::transport::{Transport, poll_read};
 
 const LENGTH_BYTES: usize = 4;
@@ -31,6 +32,8 @@ const SHARED_BYTES_MAX: usize = 32 << 10;
 pub(crate) struct Frame {
     pub bytes: Bytes,
     pub hold: Hold,
+    /// The size of a Produce request that was too large. Its records have been discarded.
+    pub oversize_bytes: Option<usize>,
 }
 
 /// Why reading from a connection failed.
@@ -38,6 +41,8 @@ pub(crate) struct Frame {
 pub(crate) enum ReadError {
     #[error("invalid frame length of {0} bytes")]
     FrameLength(i32),
+    #[error("a request of {bytes} bytes exceeds socket_request_bytes_max ({bytes_max})")]
+    TooLarge { bytes: usize, bytes_max: usize },
     #[error("reading from the connection")]
     Io(#[from] std::io::Error),
     #[error(transparent)]
@@ -59,6 +64,10 @@ pub(crate) struct FrameReader {
     hold: Hold,
     budget: Budget,
     frame_bytes_max: usize,
+    /// Whether `frame_bytes_max` is `socket_request_bytes_max`, and no longer a limit of the login.
+    is_logged_in: bool,
+    /// The frame that is arriving, if it is too large.
+    oversize: Option<Box<Oversize>>,
     /// The size of the last frame, which determines the first buffer for the next one.
     last_frame_bytes: usize,
     /// A decaying maximum of the frame sizes. A frame of up to twice this size gets its whole buffer at once.
@@ -73,6 +82,8 @@ impl FrameReader {
             hold: budget.hold(),
             budget,
             frame_bytes_max,
+            is_logged_in: false,
+            oversize: None,
             last_frame_bytes: 0,
             peak_frame_bytes: 0,
         }
@@ -80,9 +91,17 @@ impl FrameReader {
 
     /// Returns the next frame if all of it has arrived.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, ReadError> {
+        if self.oversize.is_some() {
+            return self.next_oversize_frame();
+        }
         let Some(length) = self.announced()? else {
             return Ok(None);
         };
+        if length > self.frame_bytes_max {
+            self.buffer.advance(LENGTH_BYTES);
+            self.oversize = Some(Box::new(Oversize::new(length)));
+            return self.next_oversize_frame();
+        }
         if self.buffer.len() < LENGTH_BYTES + length {
             return Ok(None);
         }
@@ -104,7 +123,33 @@ impl FrameReader {
             }
             self.hold.split(if length > FREE_BYTES { length } else { 0 })
         };
-        Ok(Some(Frame { bytes, hold }))
+        Ok(Some(Frame {
+            bytes,
+            hold,
+            oversize_bytes: None,
+        }))
+    }
+
+    fn next_oversize_frame(&mut self) -> Result<Option<Frame>, ReadError> {
+        let Some(oversize) = &mut self.oversize else {
+            return Ok(None);
+        };
+        let (bytes, bytes_max) = (oversize.bytes, self.frame_bytes_max);
+        let consumed = oversize.consume(&mut self.buffer);
+        let kept = consumed.map_err(|Unanswerable| ReadError::TooLarge { bytes, bytes_max })?;
+        self.drop_empty();
+        let Some(kept) = kept else { return Ok(None) };
+        self.oversize = None;
+        Ok(Some(Frame {
+            bytes: kept,
+            hold: self.budget.hold(),
+            oversize_bytes: Some(bytes),
+        }))
+    }
+
+    /// From now on, a Produce request above the limit is read, so that it can be refused.
+    pub fn note_login(&mut self) {
+        self.is_logged_in = true;
     }
 
     /// Whether a part of this size is too small to keep the memory that it shares with others.
@@ -196,6 +241,7 @@ impl FrameReader {
         let length = i32::from_be_bytes(*head);
         match usize::try_from(length) {
             Ok(bytes) if bytes <= self.frame_bytes_max => Ok(Some(bytes)),
+            Ok(bytes @ ..=oversize::BYTES_MAX) if self.is_logged_in => Ok(Some(bytes)),
             Ok(_) | Err(_) => Err(ReadError::FrameLength(length)),
         }
     }
@@ -204,8 +250,15 @@ impl FrameReader {
         let have = self.buffer.len();
         // Slightly more than the last frame, because the sizes of a producer's frames vary a little.
         let usual = (self.last_frame_bytes + self.last_frame_bytes / 8).max(FREE_BYTES);
-        let announced = self.announced()?;
+        let announced = if self.oversize.is_some() {
+            // Discarding never waits for anything else, so a fast sender could keep the thread.
+            tokio::task::consume_budget().await;
+            None
+        } else {
+            self.announced()?.filter(|&length| length <= self.frame_bytes_max)
+        };
         let wanted = match announced {
+            None if self.oversize.is_some() && !self.budget.is_scarce() => SHARED_BYTES_MAX,
             None if usual > GUESSED_BYTES_MAX || self.budget.is_scarce() => FREE_BYTES,
             None => usual,
             Some(length) => {

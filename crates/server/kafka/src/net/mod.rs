@@ -7,6 +7,7 @@ mod faults;
 mod frame;
 mod listener;
 mod outgoing;
+mod oversize;
 pub(crate) mod request;
 mod server;
 mod socket;

@@ -32,6 +32,8 @@ pub(crate) struct Request {
     pub account: Option<Arc<Account>>,
     pub entry_memory: EntryMemory,
     pub entries_max: usize,
+    /// The size of a Produce request that was too large. Its records have been discarded.
+    pub oversize_bytes: Option<usize>,
 }
 
 /// Why a connection is closed instead of sending a response. Kafka has no general error response.
@@ -143,6 +145,7 @@ impl Request {
                 account: None,
                 entry_memory,
                 entries_max: usize::MAX,
+                oversize_bytes: None,
             };
             return Ok((request, Served::UnknownApiVersions));
         }
@@ -174,6 +177,7 @@ impl Request {
                 account: None,
                 entry_memory,
                 entries_max: usize::MAX,
+                oversize_bytes: None,
             },
             Served::Yes,
         ))
@@ -195,7 +199,7 @@ impl Request {
     /// Charges the whole request to the producer's quota.
     pub fn charge_produce(&self) {
         if let Some(account) = &self.account {
-            account.charge_produce(self.bytes.len());
+            account.charge_produce(self.oversize_bytes.unwrap_or(self.bytes.len()));
         }
     }
 

@@ -443,6 +443,21 @@ async fn the_batches_of_a_request_share_the_limit_on_record_errors() {
     assert_eq!(named.collect::<Vec<_>>(), [60_000, 40_000]);
 }
 
+#[tokio::test]
+async fn a_request_above_the_limit_is_refused_and_its_connection_goes_on() {
+    let mut world = World::three();
+    world.topic("t", 1, &[Part::of(&[1])]);
+    let front = Front::start_with(Fake::new(world), |settings| settings.request_bytes_max = 1 << 20).await;
+    let mut client = front.client().await;
+    let (small, large) = (batch(b"v"), batch(&vec![1; 3 << 20]));
+    for records in [&small, &large, &small] {
+        client.send(&produce_of("t", 0, records.clone(), -1), 9).await;
+    }
+    for code in [0, ErrorCode::MessageTooLarge.code(), 0] {
+        assert_eq!(codes(&client.receive(9).await.unwrap()), [(0, code)]);
+    }
+}
+
 /// The second request used to wait for the first one's memory without polling the first one, until the connection closed.
 #[tokio::test]
 async fn pipelined_requests_with_many_entries_do_not_block_each_other() {

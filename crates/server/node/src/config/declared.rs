@@ -387,6 +387,8 @@ settings! {
     retention_check_interval_ms: u64 = 300_000, "ms", "100 or more", |&ms| ms >= 100;
     /// A node whose clock differs more from the majority's deletes nothing for its age.
     clock_skew_ms_max: u64 = 30_000, "ms", "2000 or more", |&ms| ms >= 2_000;
+    /// The longest delay of expiry after the majority's time, or a single node's, has jumped forward. 0 disables the delay.
+    clock_jump_delay_ms: u64 = 3_600_000, "ms", "0 to 2592000000", |&ms| ms <= 2_592_000_000;
     /// How often the recovery point and the other checkpoints are written.
     checkpoint_interval_ms: u64 = 3_000, "ms", "50 or more", |&ms| ms >= 50;
     /// The initial partition count of `__consumer_offsets`.

@@ -390,7 +390,7 @@ fn holds_partitions(path: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
-fn remove_if_there(path: &Path) -> io::Result<()> {
+pub(crate) fn remove_if_there(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
@@ -398,7 +398,7 @@ fn remove_if_there(path: &Path) -> io::Result<()> {
 }
 
 /// Replaces a small file so that a crash leaves either the old or the new content.
-pub(super) fn write_durably(folder: &Path, name: &str, content: &[u8]) -> io::Result<()> {
+pub(crate) fn write_durably(folder: &Path, name: &str, content: &[u8]) -> io::Result<()> {
     let temporary = folder.join(format!("{name}.new"));
     let mut file = File::create(&temporary)?;
     file.write_all(content)?;

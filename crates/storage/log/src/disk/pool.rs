@@ -339,6 +339,7 @@ impl Disk for PooledDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        klamm_os::slow_disk::wait();
         self.0.with_room(|| File::open(path).map_err(of_open))?.sync_all()
     }
 

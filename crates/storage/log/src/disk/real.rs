@@ -106,6 +106,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        klamm_os::slow_disk::wait();
         File::open(path).map_err(of_open)?.sync_all()
     }
 
@@ -224,6 +225,7 @@ impl DiskFile for RealFile {
             self.write_at(&[IoSlice::new(bytes)], position)?;
             return self.sync_data();
         }
+        klamm_os::slow_disk::wait();
         let mut written = 0;
         while written < bytes.len() {
             let rest = &bytes[written..];
@@ -320,6 +322,7 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        klamm_os::slow_disk::wait();
         self.file.sync_data()
     }
 }

@@ -48,8 +48,8 @@ impl JournalRing {
         let Some(file) = write.file.direct() else {
             return Err(write);
         };
-        // The first group commit of a half takes two writes.
-        if self.is_broken || self.writing.is_some() || write.begins_half {
+        // The first group commit of a half takes two writes. A simulated slow disk can delay only a thread.
+        if self.is_broken || self.writing.is_some() || write.begins_half || klamm_os::slow_disk::is_simulated() {
             return Err(write);
         }
         let entry = entry(file, &write);

@@ -90,7 +90,10 @@ function sentence({ gapNow, running }: Load, nodes: DevNode[], isWhole: boolean)
   if (nodes.filter(({ state }) => state === "full").length * 2 >= nodes.length) {
     return "Writes are blocked: too few nodes have free disk space. Producers retry until space is freed.";
   }
-  const areMostWell = nodes.filter(({ state }) => state === "running").length * 2 > nodes.length;
+  if (nodes.every(({ state }) => state === "running" || state === "slow") && nodes.some(({ state }) => state === "slow")) {
+    return "Writes are waiting for a slow disk.";
+  }
+  const areMostWell = nodes.filter(({ state }) => state === "running" || state === "slow").length * 2 > nodes.length;
   return `Writes are blocked until ${areMostWell ? "new leaders are elected" : "a majority of the nodes is up"}.`;
 }
 
@@ -153,6 +156,7 @@ const STATES: Record<DevNode["state"], { name: string; tone: Tone; buttons: Butt
       ["stop", "Stop", "SIGTERM: the process shuts down cleanly"],
       ["cut", "Cut off", "Simulates a network partition"],
       ["fill", "Fill the disk", "Simulates a full disk without filling yours"],
+      ["slow", "Slow the disk", "Simulates a slow disk: each sync takes 600 ms longer"],
     ],
   },
   cut: {
@@ -166,6 +170,12 @@ const STATES: Record<DevNode["state"], { name: string; tone: Tone; buttons: Butt
     tone: "warning",
     buttons: [["free", "Free the disk", "Ends the full-disk simulation"], KILL],
     note: "Simulated full disk: the node sees no free space and stops writing records. Your disk is not affected.",
+  },
+  slow: {
+    name: "up (disk slow)",
+    tone: "warning",
+    buttons: [["speed-up", "Speed up the disk", "Ends the slow-disk simulation"], KILL],
+    note: "Simulated slow disk: the node answers, but each of its syncs is delayed. Your disk is not affected.",
   },
   paused: { name: "down (paused)", tone: "warning", buttons: [["resume", "Resume", "SIGCONT: the process resumes"], KILL] },
   killed: { name: "down (killed)", tone: "bad", buttons: [START] },
