@@ -137,6 +137,10 @@ class Cluster {
     return this.#act("speed-up", target);
   }
 
+  async slowNodes() {
+    return (await this.#call("slow-nodes")).nodes;
+  }
+
   async createTopic(topic, given) {
     const { settings = {}, ...options } = requireOptions(given);
     return this.#call("create-topic", { ...options, topic, settings: Object.fromEntries(toStrings(settings)) });

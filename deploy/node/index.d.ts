@@ -178,6 +178,7 @@ export class Cluster {
   reconnect(node: number | Node): Promise<Node>;
   free(node: number | Node): Promise<Node>;
   speedUp(node: number | Node): Promise<Node>;
+  slowNodes(): Promise<{ node: number; delayMs: number }[]>;
 
   createTopic(topic: string, options?: TopicOptions): Promise<Topic>;
   /** Deletes a topic for good, so that its name is free. */

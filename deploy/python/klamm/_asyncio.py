@@ -69,6 +69,7 @@ class AsyncCluster:
     reconnect = _awaitable(Cluster.reconnect)
     free = _awaitable(Cluster.free)
     speed_up = _awaitable(Cluster.speed_up)
+    slow_nodes = _awaitable(Cluster.slow_nodes)
     create_topic = _awaitable(Cluster.create_topic)
     delete_topic = _awaitable(Cluster.delete_topic)
     empty_topic = _awaitable(Cluster.empty_topic)

@@ -178,6 +178,10 @@ class Cluster:
     def speed_up(self, node: int | Node) -> Node:
         return self._act("speed-up", node)
 
+    def slow_nodes(self) -> dict[int, float]:
+        """The delay of each slow node in seconds, by the node's id."""
+        return {slow["node"]: slow["delay_ms"] / 1000 for slow in self._call("slow-nodes")["nodes"]}
+
     def create_topic(
         self,
         topic: str,

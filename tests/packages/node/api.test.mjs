@@ -65,6 +65,8 @@ test("nodes break and recover", async (t) => {
     assert.equal((await cluster[undo](node)).state, "running");
     await cluster.heal();
   }
+  await cluster.slow(1, { delayMs: 5 });
+  assert.deepEqual(await cluster.slowNodes(), [{ node: 1, delayMs: 5 }]);
   assert.equal((await cluster.addNode()).node, 4);
   assert.equal((await cluster.status()).nodes.length, 4);
   const [first, second] = await cluster.events();

@@ -149,6 +149,8 @@ def test_nodes_break_and_recover(klamm_cluster: klamm.Cluster) -> None:
         cluster.heal()
         cluster.write("orders", [state])
     assert len(cluster.read("orders")) == 6
+    cluster.slow(1, delay=0.005)
+    assert cluster.slow_nodes() == {1: 0.005}
     assert cluster.add_node().node == 4
     assert [node.state for node in cluster.status().nodes] == ["running"] * 4
     first, *later = cluster.events()
