@@ -58,12 +58,15 @@ test("nodes break and recover", async (t) => {
     ["pause", "resume", klamm.controller(), "paused"],
     ["cut", "reconnect", klamm.transactionCoordinator("billing-1"), "cut"],
     ["fill", "free", 2, "full"],
+    ["slow", "speedUp", 3, "running"],
   ]) {
     const node = await cluster[fault](target);
     assert.equal((await cluster.find(node)).state, state);
     assert.equal((await cluster[undo](node)).state, "running");
     await cluster.heal();
   }
+  await cluster.slow(1, { delayMs: 5 });
+  assert.deepEqual(await cluster.slowNodes(), [{ node: 1, delayMs: 5 }]);
   assert.equal((await cluster.addNode()).node, 4);
   assert.equal((await cluster.status()).nodes.length, 4);
   const [first, second] = await cluster.events();

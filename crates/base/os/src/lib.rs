@@ -29,6 +29,8 @@ mod portable {
 }
 
 pub mod hang_up;
+pub mod slow_disk;
+
 #[cfg(test)]
 mod tests;
 
