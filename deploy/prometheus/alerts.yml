@@ -303,14 +303,23 @@ groups:
           action: Raise the memory limit, or add brokers. The node's log names consumers that do not read.
           runbook: docs/reference/details.md#slow-consumers
       - alert: KlammProducerStateFull
-        expr: rate(klamm_broker_producers_evicted_total[5m]) > 0 or rate(klamm_broker_producers_refused_total[5m]) > 0
+        expr: rate(klamm_broker_producers_refused_total[5m]) > 0 or klamm_memory_producer_bytes / klamm_memory_producer_limit_bytes > 0.9
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has too many producers"
-          description: Idle producers are forgotten early, or new producers have to wait.
-          action: Find the application that creates a producer for each record, or raise producer_memory_bytes_max.
-          runbook: docs/reference/details.md#producer-state
+          description: The memory for producer state is nearly full, or new producers already have to wait.
+          action: Find the application that creates a producer for each record, or raise the memory limit or producer_memory_bytes_max.
+          runbook: docs/guide/runbooks.md#a-full-memory-budget
+      - alert: KlammCoordinatorMemoryFull
+        expr: rate(klamm_memory_coordinator_refusals_total[5m]) > 0 or klamm_memory_coordinator_bytes / klamm_memory_coordinator_limit_bytes > 0.9
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is running out of memory for groups and transactions"
+          description: At the limit, new groups and transactional ids are refused. Existing ones keep working.
+          action: Delete unused groups, or raise the memory limit or coordinator_memory_bytes_max.
+          runbook: docs/guide/runbooks.md#a-full-memory-budget
       - alert: KlammFileLimitLow
         expr: rate(klamm_node_log_files_evicted_total[5m]) > 10
         for: 15m

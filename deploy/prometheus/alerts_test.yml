@@ -711,7 +711,8 @@ tests:
       - {series: 'klamm_node_resident_memory_bytes{instance="a"}', values: '95x20'}
       - {series: 'klamm_node_memory_limit_bytes{instance="a"}', values: '100x20'}
       - {series: 'klamm_kafka_response_memory_shortages_total{instance="a"}', values: '0+1x20'}
-      - {series: 'klamm_broker_producers_evicted_total{instance="a"}', values: '0x20'}
+      - {series: 'klamm_memory_coordinator_bytes{instance="a"}', values: '80x10 95x9'}
+      - {series: 'klamm_memory_coordinator_limit_bytes{instance="a"}', values: '100x20'}
       - {series: 'klamm_broker_producers_refused_total{instance="a"}', values: '0+1x20'}
       - {series: 'klamm_node_log_files_evicted_total{instance="a"}', values: '0+1000x20'}
       - {series: 'klamm_kafka_connections_refused_total{instance="a"}', values: '0+1x20'}
@@ -741,9 +742,19 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: a has too many producers
-              description: Idle producers are forgotten early, or new producers have to wait.
-              action: Find the application that creates a producer for each record, or raise producer_memory_bytes_max.
-              runbook: docs/reference/details.md#producer-state
+              description: The memory for producer state is nearly full, or new producers already have to wait.
+              action: Find the application that creates a producer for each record, or raise the memory limit or producer_memory_bytes_max.
+              runbook: docs/guide/runbooks.md#a-full-memory-budget
+      - {eval_time: 10m, alertname: KlammCoordinatorMemoryFull}
+      - eval_time: 20m
+        alertname: KlammCoordinatorMemoryFull
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a is running out of memory for groups and transactions
+              description: At the limit, new groups and transactional ids are refused. Existing ones keep working.
+              action: Delete unused groups, or raise the memory limit or coordinator_memory_bytes_max.
+              runbook: docs/guide/runbooks.md#a-full-memory-budget
       - eval_time: 20m
         alertname: KlammFileLimitLow
         exp_alerts:

@@ -5,10 +5,14 @@
 
 use std::borrow::Cow;
 
+use klamm_types::ErrorCode;
+
 use crate::batch::Producer;
 use crate::call::CallId;
+use crate::consumer::Refusal;
 use crate::group::{self, Change, Group, Transient};
 use crate::history;
+use crate::memory::{self, Growth, Memory};
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::settings::Settings;
@@ -25,6 +29,8 @@ pub struct Decision {
     pub replies: Vec<(CallId, Reply)>,
     /// For the group's history; written after the commit, and may be lost.
     pub history: Vec<history::Entry>,
+    /// The call, or a part of it, was refused because the memory budget is full.
+    pub lacks_memory: bool,
 }
 
 impl Decision {
@@ -33,6 +39,7 @@ impl Decision {
         self.changes.append(&mut other.changes);
         self.replies.append(&mut other.replies);
         self.history.append(&mut other.history);
+        self.lacks_memory |= other.lacks_memory;
     }
 }
 
@@ -41,8 +48,9 @@ pub struct Draft<'a> {
     pub at: At,
     pub settings: &'a Settings,
     pub topics: &'a Topics,
-    /// The group does not exist, and the shard has no room for another one.
-    pub exceeds_group_limit: bool,
+    pub memory: Memory,
+    /// How many other groups the shard has, if this one does not exist yet, not even through its offsets.
+    pub new_beside: Option<usize>,
     /// The group's offsets have yet to follow a deleted or restored topic, so clients must retry.
     pub awaits_rename: bool,
     name: &'a str,
@@ -67,7 +75,8 @@ impl<'a> Draft<'a> {
             at: ground.at,
             settings: ground.settings,
             topics: ground.topics,
-            exceeds_group_limit: false,
+            memory: Memory::default(),
+            new_beside: None,
             awaits_rename: false,
             name,
             origin: group,
@@ -87,11 +96,38 @@ impl<'a> Draft<'a> {
         self.origin.as_ref()
     }
 
-    /// Discards everything decided so far.
+    /// Checks that the group exists, or that there is room for it.
+    pub(crate) fn admit_group(&mut self) -> Result<(), Refusal> {
+        let Some(others) = self.new_beside else { return Ok(()) };
+        if others >= self.settings.groups_max {
+            let message = "the cluster setting klamm.max.groups allows no more groups";
+            return Err(Refusal::new(ErrorCode::PolicyViolation, message));
+        }
+        self.reserve(Growth::New)
+            .map_err(|error| Refusal::new(error, memory::FULL))
+    }
+
+    /// Checks that the memory budget allows this growth. The caller must refuse it otherwise.
+    pub(crate) fn reserve(&mut self, growth: Growth) -> Result<(), ErrorCode> {
+        if self.memory.allows(growth) {
+            return Ok(());
+        }
+        self.decision.lacks_memory = true;
+        Err(growth.error())
+    }
+
+    pub(crate) fn changes(&self) -> &[Change] {
+        &self.decision.changes
+    }
+
+    /// Discards all changes, replies and history so far.
     pub fn abandon(&mut self) {
         self.group = Cow::Borrowed(self.origin);
         self.applied = 0;
-        self.decision = Decision::default();
+        self.decision = Decision {
+            lacks_memory: self.decision.lacks_memory,
+            ..Decision::default()
+        };
     }
 
     /// The group with all changes so far.

@@ -21,6 +21,7 @@ use klamm_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use self::bytes::{Numbered, Unreadable, key, read_key};
+use crate::memory::sizes;
 pub use unowned::Watch;
 
 /// The entries of one group, from the records of its partition.
@@ -150,6 +151,7 @@ pub struct History {
     /// How many entries a group keeps.
     slots: u32,
     groups: BTreeMap<String, Slots>,
+    bytes: usize,
 }
 
 /// By slot: the entry's number and when it was written.
@@ -158,12 +160,22 @@ struct Slots {
     taken: BTreeMap<u32, (u64, Timestamp)>,
 }
 
+impl Slots {
+    fn bytes(&self, group: &str) -> usize {
+        if self.taken.is_empty() {
+            return 0;
+        }
+        sizes::entry::<(String, Slots)>() + sizes::text(group) + sizes::map(&self.taken)
+    }
+}
+
 impl History {
     /// `slots` is how many entries each group keeps; at least one.
     pub fn new(slots: u32) -> History {
         History {
             slots: slots.max(1),
             groups: BTreeMap::new(),
+            bytes: 0,
         }
     }
 
@@ -172,8 +184,7 @@ impl History {
         match value {
             Some(value) => {
                 let read = Numbered::from_bytes(key, value)?;
-                let slots = self.groups.entry(read.entry.group).or_default();
-                slots.taken.insert(read.slot, (read.number, read.entry.at));
+                self.take(&read);
             }
             None => {
                 let (slot, group) = read_key(key).ok_or(Unreadable::Key)?;
@@ -185,16 +196,16 @@ impl History {
 
     /// Returns the record of a new entry. If all slots are taken, it replaces the group's oldest entry.
     pub fn append(&mut self, entry: &Entry) -> (Bytes, Bytes) {
-        let slots = self.groups.entry(entry.group.clone()).or_default();
-        let last = slots.taken.values().map(|(number, _)| *number).max();
+        let slots = self.groups.get(&entry.group);
+        let last = slots.and_then(|slots| slots.taken.values().map(|(number, _)| *number).max());
         let number = last.map_or(0, |last| last.saturating_add(1));
         let slot = u32::try_from(number % u64::from(self.slots)).expect("the remainder fits into 32 bits");
-        slots.taken.insert(slot, (number, entry.at));
         let numbered = Numbered {
             number,
             slot,
             entry: entry.clone(),
         };
+        self.take(&numbered);
         numbered.to_bytes()
     }
 
@@ -222,9 +233,28 @@ impl History {
         self.groups.is_empty()
     }
 
+    pub fn has_group(&self, group: &str) -> bool {
+        self.groups.contains_key(group)
+    }
+
+    /// The estimated memory.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn take(&mut self, numbered: &Numbered) {
+        let Entry { group, at, .. } = &numbered.entry;
+        let slots = self.groups.entry(group.clone()).or_default();
+        self.bytes -= slots.bytes(group);
+        slots.taken.insert(numbered.slot, (numbered.number, *at));
+        self.bytes += slots.bytes(group);
+    }
+
     fn free(&mut self, group: &str, slot: u32) {
         if let Some(slots) = self.groups.get_mut(group) {
+            self.bytes -= slots.bytes(group);
             slots.taken.remove(&slot);
+            self.bytes += slots.bytes(group);
             if slots.taken.is_empty() {
                 self.groups.remove(group);
             }

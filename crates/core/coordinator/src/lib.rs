@@ -27,6 +27,7 @@
 //! * [`group`]: the kinds of group, and their changes; [`classic`], [`consumer`], [`share`] and [`streams`]: their
 //!   protocols;
 //! * [`offsets`]: committed offsets; [`resets`]: undoing an offset reset;
+//! * [`memory`]: the size of all this state, and the growth that a full budget refuses;
 //! * [`history`]: why groups rebalanced and members were removed.
 
 pub mod batch;
@@ -41,6 +42,7 @@ pub mod history;
 pub mod loading;
 #[cfg(test)]
 mod logged;
+pub mod memory;
 pub mod offsets;
 pub mod record;
 pub mod reply;
@@ -66,6 +68,7 @@ pub use call::{Call, CallId, Client};
 pub use draft::Decision;
 pub use group::{Change, Transient};
 pub use loading::Loading;
+pub use memory::Memory;
 pub use record::Record;
 pub use reply::Reply;
 pub use serving::{Coordinator, Serving};

@@ -10,6 +10,7 @@ use crate::batch::BatchKind;
 use crate::call::{Call, CallId};
 use crate::group::Change;
 use crate::history;
+use crate::memory::Memory;
 use crate::record::{Unreadable, from_batch_record};
 use crate::reply::Reply;
 use crate::serving::{Coordinator, Decided, Written};
@@ -34,6 +35,7 @@ impl Coordinator for Shard {
             changes: decision.changes,
             replies: decision.replies,
             effects: decision.history,
+            lacks_memory: decision.lacks_memory,
         }
     }
 
@@ -91,6 +93,14 @@ impl Coordinator for Shard {
 
     fn ticked(&mut self, at: At) {
         Shard::ticked(self, at);
+    }
+
+    fn bytes(&self) -> usize {
+        Shard::bytes(self)
+    }
+
+    fn set_memory(&mut self, memory: Memory) {
+        Shard::set_memory(self, memory);
     }
 
     fn validate(&self) -> Result<(), String> {

@@ -12,6 +12,7 @@
 //! Groups and transactions are two kinds of shard, behind the same trait [`Coordinator`]. The records of a transaction
 //! and its end need batches of their own; a bundle with such records is appended as several batches, in order.
 
+mod coordinator;
 mod read_only;
 
 use std::collections::VecDeque;
@@ -26,105 +27,13 @@ use crate::batch::BatchKind;
 use crate::call::CallId;
 use crate::group::Change;
 use crate::history;
-use crate::record::Unreadable;
+use crate::memory::Memory;
 use crate::reply::Reply;
 use crate::settings::Settings;
 use crate::shard::{At, Event, Shard, TopicsAge};
 use crate::topics::Topics;
 
-/// One partition of an internal topic, as the state of the coordinator that leads it.
-///
-/// ```text
-///  replay* ── start ──► (decide ─ apply)* …
-/// ```
-pub trait Coordinator {
-    type Call;
-    /// Whatever can happen to the shard; calls and ticks among it.
-    type Event;
-    type Change;
-    type Reply: std::fmt::Debug;
-    /// What the shell has to do once the decision is committed.
-    type Effect;
-
-    /// The event that [`Coordinator::next_deadline`] asks for.
-    const TICK: Self::Event;
-
-    fn called(id: CallId, call: Self::Call) -> Self::Event;
-
-    /// Decides what the event leads to. MUST NOT depend on anything but the arguments.
-    fn decide(&self, at: At, event: Self::Event) -> Decided<Self>;
-
-    /// Applies the changes of a decision.
-    fn apply(&mut self, at: At, changes: &[Self::Change]);
-
-    /// The record that this change adds to the log; `None` if it is not logged.
-    ///
-    /// # Errors
-    /// The record cannot be encoded, for example because a name is too long.
-    fn written(change: &Self::Change) -> Result<Option<Written>, klamm_wire::EncodeError>;
-
-    /// Applies one record of the log while loading, in log order. A control batch that ends a transaction is replayed
-    /// once, without key and value.
-    ///
-    /// # Errors
-    /// The record cannot be decoded. The caller counts it, and goes on if it may be skipped.
-    fn replay(&mut self, at: At, kind: BatchKind, key: Option<&Bytes>, value: Option<&Bytes>)
-    -> Result<(), Unreadable>;
-
-    /// Whether the shard may serve without a record that cannot be decoded.
-    fn may_skip(_: &Unreadable) -> bool {
-        true
-    }
-
-    /// Ends loading.
-    fn start(&mut self, at: At);
-
-    /// When a tick is due; never later than the earliest deadline.
-    fn next_deadline(&self) -> Option<Moment>;
-
-    /// How long ago the earliest deadline that others had to meet passed.
-    fn late_by(&self, now: Moment) -> Duration;
-
-    /// Restarts the waits for others in full, because the coordinator was suspended.
-    fn restart_waits(&mut self, at: At);
-
-    /// Called after a tick was decided and applied.
-    fn ticked(&mut self, at: At);
-
-    /// Checks what must hold after every change.
-    ///
-    /// # Errors
-    /// Says what is broken.
-    fn validate(&self) -> Result<(), String>;
-}
-
-/// What a [`Coordinator`] decided about an event.
-pub struct Decided<S: Coordinator + ?Sized> {
-    /// In order.
-    pub changes: Vec<S::Change>,
-    /// To be sent when everything appended so far is committed.
-    pub replies: Vec<(CallId, S::Reply)>,
-    /// To be released at the same time.
-    pub effects: Vec<S::Effect>,
-}
-
-impl<S: Coordinator + ?Sized> Default for Decided<S> {
-    fn default() -> Self {
-        Decided {
-            changes: Vec::new(),
-            replies: Vec::new(),
-            effects: Vec::new(),
-        }
-    }
-}
-
-/// A record for the log, and the kind of batch that it needs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Written {
-    pub kind: BatchKind,
-    /// `None` for a marker: the batch kind says everything.
-    pub record: Option<(Bytes, Option<Bytes>)>,
-}
+pub use coordinator::{Coordinator, Decided, Written};
 
 /// Limits and timeouts of a shard that is serving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -230,6 +139,7 @@ pub struct Serving<S: Coordinator = Shard> {
     last_commit: CommitId,
     /// In the order of the appends.
     waiting: VecDeque<Waiting<S::Reply, S::Effect>>,
+    memory_refusals: u64,
 }
 
 /// Decisions whose records are not appended yet.
@@ -296,11 +206,22 @@ impl<S: Coordinator> Serving<S> {
             bundle: Bundle::default(),
             last_commit: CommitId::default(),
             waiting: VecDeque::new(),
+            memory_refusals: 0,
         }
     }
 
     pub fn shard(&self) -> &S {
         &self.shard
+    }
+
+    /// See [`Coordinator::set_memory`].
+    pub fn set_memory(&mut self, memory: Memory) {
+        self.shard.set_memory(memory);
+    }
+
+    /// How many calls the memory budget has refused since this was last asked.
+    pub fn take_memory_refusals(&mut self) -> u64 {
+        std::mem::take(&mut self.memory_refusals)
     }
 
     /// Whether a call may begin a bundle.
@@ -354,6 +275,7 @@ impl<S: Coordinator> Serving<S> {
         self.shard.apply(at, &decided.changes);
         self.bundle.add(at.wall, written);
         self.bundle.bytes += bytes;
+        self.memory_refusals += u64::from(decided.lacks_memory);
         let answers = decided.replies.into_iter().map(|(call, reply)| (call, Ok(reply)));
         self.bundle.told.answers.extend(answers);
         self.bundle.told.effects.extend(decided.effects);

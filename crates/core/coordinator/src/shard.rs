@@ -6,6 +6,8 @@
 //!
 //! A call goes to the handler for the group's present kind. The choice is made here, the rest in the handler.
 
+mod apply;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +17,9 @@ use klamm_types::{LeaderEpoch, Moment, Timestamp};
 use crate::batch::Producer;
 use crate::call::{Call, CallId};
 use crate::draft::{Decision, Draft, Ground};
-use crate::group::{self, Change, Group};
+use crate::group::{Change, Group};
+use crate::memory::groups::Part;
+use crate::memory::{self, Memory};
 use crate::offsets::Offsets;
 use crate::record::Record;
 use crate::reply::Reply;
@@ -61,11 +65,15 @@ pub struct Shard {
     resets: Resets,
     /// Includes the groups that only have offsets.
     group_count: usize,
+    /// The size of `groups`.
+    group_bytes: usize,
+    memory: Memory,
     /// At most one entry per group, never later than its next deadline. An entry that is too early costs one needless
     /// look.
     wakes: BTreeSet<(Moment, String)>,
     wake_of: BTreeMap<String, Moment>,
     next_expiry: Option<Moment>,
+    idle_writers: offsets::Bookmark,
     /// There are still offsets of deleted topics: a tick is due at once.
     has_deleted_topics: bool,
     /// The same for the delivery state of share groups.
@@ -105,9 +113,12 @@ impl Shard {
             offsets: Offsets::default(),
             resets: Resets::default(),
             group_count: 0,
+            group_bytes: 0,
+            memory: Memory::default(),
             wakes: BTreeSet::new(),
             wake_of: BTreeMap::new(),
             next_expiry: None,
+            idle_writers: None,
             has_deleted_topics: false,
             has_deleted_share_topics: false,
             has_misplaced_offsets: false,
@@ -185,6 +196,20 @@ impl Shard {
         self.settings = settings;
     }
 
+    /// Tells the shard how full the node's budget is, from the next decision on.
+    pub fn set_memory(&mut self, memory: Memory) {
+        self.memory = memory;
+    }
+
+    pub(crate) fn memory(&self) -> Memory {
+        self.memory
+    }
+
+    /// The estimated memory of all groups, offsets and resets.
+    pub fn bytes(&self) -> usize {
+        self.group_bytes + self.offsets.bytes() + self.resets.bytes()
+    }
+
     /// Decides what the event leads to. Changes nothing.
     pub fn decide(&self, at: At, event: Event) -> Decision {
         match event {
@@ -225,6 +250,7 @@ impl Shard {
         }
         if self.next_expiry.is_some_and(|expiry| expiry <= at.moment) && !self.has_expired_offsets(at) {
             self.next_expiry = Some(at.moment + self.settings.offsets_retention_check);
+            self.offsets.forget_idle_writers(at.moment, &mut self.idle_writers);
         }
         self.look_for_deleted_topics();
         if self.has_deleted_share_topics {
@@ -271,6 +297,11 @@ impl Shard {
                 names.len()
             ));
         }
+        let whole = |(name, group)| memory::groups::bytes(name, Some(group), Part::Whole);
+        let bytes: usize = self.groups().map(whole).sum();
+        if bytes != self.group_bytes {
+            return Err(format!("the groups have {bytes} bytes, not {}", self.group_bytes));
+        }
         for (name, group) in &self.groups {
             let group = group
                 .as_ref()
@@ -305,7 +336,8 @@ impl Shard {
         let name = call.group().unwrap_or_default().to_owned();
         let group = self.groups.get(&name).unwrap_or(&None);
         let mut draft = Draft::new(self.ground_of(at, &name), &name, group);
-        draft.exceeds_group_limit = self.group_count >= self.settings.groups_max && !self.has_group(&name);
+        draft.memory = self.memory;
+        draft.new_beside = (!self.has_group(&name)).then_some(self.group_count);
         draft.awaits_rename = self.has_misplaced_offsets && self.offsets.awaits_rename(&name, &self.topics);
         match call {
             Call::Join(call) => classic::join(&mut draft, id, call),
@@ -336,6 +368,7 @@ impl Shard {
             Call::UndoReset { request, .. } => resets::undo(&mut draft, self, id, *request),
             Call::ListGroups(_) | Call::EndTransaction(..) => {}
         }
+        memory::groups::check_growth(&mut draft, id, call);
         draft.finish()
     }
 
@@ -400,87 +433,5 @@ impl Shard {
 
     pub(crate) fn has_group(&self, name: &str) -> bool {
         self.groups.contains_key(name) || self.offsets.has_group(name)
-    }
-
-    fn apply_one(&mut self, at: At, change: &Change) {
-        match change {
-            Change::EndTransaction(marker) => {
-                let groups = self.offsets.staged().groups_of(marker.producer.id);
-                self.apply_and_count(at, change, &groups);
-                // The transaction may have committed offsets under a former name. `start` checks after loading.
-                if self.next_expiry.is_some() && self.topics.has_renamed() && !groups.is_empty() {
-                    self.look_for_deleted_topics();
-                }
-            }
-            Change::Record(Record::Share {
-                record: share::Record::HighestStateEpoch(epoch),
-                ..
-            }) => self.highest_share_state_epoch = *epoch,
-            _ => self.apply_and_count(at, change, &[change.group()]),
-        }
-    }
-
-    /// `affected` names every group that the change may create or remove.
-    fn apply_and_count(&mut self, at: At, change: &Change, affected: &[impl AsRef<str>]) {
-        self.group_count -= affected.iter().filter(|name| self.has_group(name.as_ref())).count();
-        self.apply_uncounted(at, change);
-        for name in affected.iter().map(AsRef::as_ref) {
-            if self.has_group(name) {
-                self.group_count += 1;
-                self.resets.group_exists(name);
-            } else {
-                self.resets.group_is_gone(name);
-            }
-        }
-    }
-
-    fn apply_uncounted(&mut self, at: At, change: &Change) {
-        if let Change::Record(Record::OffsetReset {
-            group,
-            certainty,
-            value,
-        }) = change
-        {
-            return self.resets.apply(group, *certainty, value.as_ref());
-        }
-        let of_offsets = matches!(
-            change,
-            Change::Record(Record::Offset { .. }) | Change::InTransaction { .. } | Change::EndTransaction(_)
-        );
-        if of_offsets {
-            self.offsets.apply(change);
-            return;
-        }
-        let name = change.group().to_owned();
-        let group = self.groups.entry(name.clone()).or_insert(None);
-        group::apply(group, at, change);
-        let deadline = group.as_ref().and_then(Group::next_deadline);
-        if group.is_none() {
-            self.groups.remove(&name);
-            self.disarm(&name);
-        } else if let Some(deadline) = deadline
-            && self.wake_of.get(&name).is_none_or(|wake| *wake > deadline)
-        {
-            self.arm(&name, deadline);
-        }
-    }
-
-    fn rearm(&mut self, name: &str) {
-        self.disarm(name);
-        if let Some(deadline) = self.group(name).and_then(Group::next_deadline) {
-            self.arm(name, deadline);
-        }
-    }
-
-    fn arm(&mut self, name: &str, moment: Moment) {
-        self.disarm(name);
-        self.wakes.insert((moment, name.to_owned()));
-        self.wake_of.insert(name.to_owned(), moment);
-    }
-
-    fn disarm(&mut self, name: &str) {
-        if let Some(moment) = self.wake_of.remove(name) {
-            self.wakes.remove(&(moment, name.to_owned()));
-        }
     }
 }

@@ -10,6 +10,7 @@ use crate::call::{Call, CallId, Client};
 use crate::draft::Decision;
 use crate::group::Change;
 use crate::history::Happened;
+use crate::memory::Memory;
 use crate::record::Record;
 use crate::reply::{Joined, Reply};
 use crate::settings::Settings;
@@ -118,6 +119,7 @@ impl Bench {
     /// The coordinator moves: another one loads the log.
     pub fn reload(&mut self) {
         let mut shard = Shard::new(self.settings.clone(), self.topics.clone());
+        shard.set_memory(self.shard.memory());
         for record in &self.log {
             shard.replay(self.at, record.clone());
         }
@@ -132,6 +134,11 @@ impl Bench {
         self.reload();
     }
 
+    /// The node has a budget of 100 bytes, holds `used_bytes`, and has loaded nothing.
+    pub fn fill_memory(&mut self, used_bytes: usize) {
+        self.shard.set_memory(memory(used_bytes));
+    }
+
     pub fn set_time(&mut self, moment: Moment) {
         self.at.moment = moment;
         self.at.wall = Timestamp(WALL + i64::try_from(moment.0 / 1000).expect("tests are short"));
@@ -141,6 +148,15 @@ impl Bench {
         if let Err(broken) = self.shard.validate() {
             panic!("{broken}: {:#?}", self.shard);
         }
+    }
+}
+
+/// See [`Bench::fill_memory`].
+pub fn memory(used_bytes: usize) -> Memory {
+    Memory {
+        budget_bytes: 100,
+        used_bytes,
+        loaded_bytes: 0,
     }
 }
 

@@ -20,7 +20,7 @@ use klamm_types::{ErrorCode, HighWatermark, LeaderEpoch, Offset, ProducerEpoch, 
 use crate::event::TransactionVersion;
 use crate::transactions::{Ended, Revocable, Transactions};
 
-pub use budget::{Expiring, ProducerBudget};
+pub use budget::{Expiring, ProducerBudget, ProducerMemory};
 pub use snapshot::SnapshotError;
 
 /// How many batches per producer are remembered. Clients have at most this many in flight.

@@ -175,7 +175,7 @@ fn log_limit_refusal(client: &Client, key: ApiKey, answer: &Answer) {
             .is_some_and(|names| names.contains(ErrorCode::PolicyViolation.name()))
         && let Some(missed) = client.shared.limit_log.may_log()
     {
-        tracing::warn!(peer = %client.peer, missed, "refused a new {refused}: the limit {setting} is reached");
+        tracing::warn!(peer = %client.peer, missed, "refused new state of a {refused}: {setting} or coordinator_memory_bytes_max is reached");
     }
 }
 

@@ -122,6 +122,7 @@ impl LocalNode for NodeBackend {
                 self.partitions.metrics(),
             ))
             .chain(crate::set_aside::entries(self.partitions.metrics()))
+            .chain(crate::state_memory::entries(self.partitions.state_memory()))
             .collect()
     }
 

@@ -40,6 +40,7 @@ mod share_group_metrics;
 mod shared_metrics;
 mod start;
 mod start_error;
+mod state_memory;
 mod status;
 mod storage_metrics;
 mod suspects;

@@ -124,7 +124,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 pub fn definitions() -> Vec<&'static Definition> {
     let counted = metrics::Metrics::DEFINITIONS
         .iter()
-        .chain(coordinator::Metrics::DEFINITIONS);
+        .chain(coordinator::Metrics::DEFINITIONS)
+        .chain(klamm_broker::memory::Metrics::DEFINITIONS);
     DEFINITIONS
         .iter()
         .chain(crate::clocks::DEFINITIONS)
@@ -186,6 +187,7 @@ impl Node {
             families.extend(transactions(broker).await);
             families.extend(broker.partitions.metrics().families());
             families.extend(broker.backend.coordinators.metrics().families());
+            families.extend(broker.partitions.state_memory().families());
         }
         families
     }

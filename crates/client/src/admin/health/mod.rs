@@ -2,6 +2,7 @@
 
 mod damage;
 mod doubts;
+mod memory;
 mod recovery;
 mod rules;
 mod storage;
@@ -45,6 +46,7 @@ pub enum ProblemArea {
     Disk,
     Backup,
     StreamsGroup,
+    Broker,
 }
 
 /// How serious a problem is, beginning with the worst.
@@ -58,7 +60,7 @@ pub enum Severity {
 }
 
 impl ProblemArea {
-    /// "topic", "queue", "mirror", "disk", "backup" or "streams group".
+    /// "topic", "queue", "mirror", "disk", "backup", "streams group" or "broker".
     pub fn noun(self) -> &'static str {
         match self {
             ProblemArea::Topic => "topic",
@@ -67,12 +69,13 @@ impl ProblemArea {
             ProblemArea::Disk => "disk",
             ProblemArea::Backup => "backup",
             ProblemArea::StreamsGroup => "streams group",
+            ProblemArea::Broker => "broker",
         }
     }
 }
 
 impl Admin {
-    /// Offline disks, damage, late backups, partitions with too few replicas, set-aside records, an unfinished recovery, stalled
+    /// Offline disks, full memory budgets, damage, late backups, partitions with too few replicas, set-aside records, an unfinished recovery, stalled
     /// queues, streams groups that are not ready, and failed mirrors, the worst first. Topics, groups and brokers that the
     /// user may not describe are not checked.
     ///

@@ -1,10 +1,10 @@
-//! Reports an unfinished quorum recovery, and the records that brokers have set aside. DescribeConfigs shows both.
+//! Reports an unfinished quorum recovery, set-aside records and full memory budgets, which DescribeConfigs shows.
 
 use futures_util::future::join_all;
 use klamm_types::counted;
 
 use super::{Problem, ProblemArea, Severity, Survey};
-use crate::admin::ConfigResource;
+use crate::admin::{ConfigEntry, ConfigResource};
 
 /// A broker's read-only entries, which exist only while the broker keeps such records.
 const KEPT: [(&str, &str); 2] = [
@@ -36,6 +36,8 @@ impl Survey<'_> {
                     .iter()
                     .filter_map(|entry| super::doubts::problem(broker, &entry.name, entry.value.as_deref()?)),
             );
+            let full = |entry: &ConfigEntry| super::memory::problem(broker, &entry.name, entry.value.as_deref()?);
+            problems.extend(entries.iter().filter_map(full));
             for (name, records) in KEPT {
                 if let Some(bytes) = value(name).and_then(|bytes| bytes.parse::<u64>().ok()) {
                     problems.push(warning(

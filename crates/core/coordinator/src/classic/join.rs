@@ -32,8 +32,8 @@ pub(super) fn join(draft: &mut Draft<'_>, id: CallId, call: &Join) {
             draft.reply(id, join_error(ErrorCode::UnknownMemberId, &call.member));
             return;
         }
-        if draft.exceeds_group_limit {
-            draft.reply(id, join_error(ErrorCode::PolicyViolation, ""));
+        if let Err(refusal) = draft.admit_group() {
+            draft.reply(id, join_error(refusal.error, ""));
             return;
         }
         create(draft);

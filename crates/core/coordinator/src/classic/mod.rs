@@ -12,6 +12,7 @@ pub mod group;
 mod join;
 mod presence;
 mod rebalance;
+mod size;
 mod sync;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ pub(crate) use join::offered;
 pub use presence::{seen_in_commit, tick};
 pub use rebalance::{answer_all, rebalance};
 pub(crate) use rebalance::{join_error, sync_error};
+pub(crate) use size::touched;
 
 /// JoinGroup.
 pub fn join(draft: &mut Draft<'_>, id: CallId, call: &Join) {

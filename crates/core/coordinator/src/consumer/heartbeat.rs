@@ -62,7 +62,7 @@ pub fn refuse_heartbeat(call: &ConsumerHeartbeat) -> Option<ConsumerHeartbeatRep
     validate(call).err().map(refused)
 }
 
-fn refused(refusal: Refusal) -> ConsumerHeartbeatReply {
+pub(crate) fn refused(refusal: Refusal) -> ConsumerHeartbeatReply {
     ConsumerHeartbeatReply {
         error: refusal.error,
         message: Some(refusal.message),
@@ -236,11 +236,7 @@ fn find_group(draft: &mut Draft<'_>, call: &ConsumerHeartbeat) -> Result<(), Ref
             "there is no such consumer group",
         )),
         Some(AnyGroup::Classic(group)) => migration::to_consumer(draft, group),
-        None if draft.exceeds_group_limit => Err(Refusal::new(
-            ErrorCode::PolicyViolation,
-            "the cluster setting klamm.max.groups allows no more groups",
-        )),
-        None => Ok(()),
+        None => draft.admit_group(),
     }
 }
 

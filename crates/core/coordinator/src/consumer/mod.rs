@@ -24,6 +24,7 @@ mod heartbeat;
 mod leave;
 mod queries;
 mod reconcile;
+mod size;
 mod step;
 mod targets;
 
@@ -33,10 +34,11 @@ pub use apply::{Transient, apply_record, apply_transient};
 pub use classic::{classic_heartbeat, classic_join, classic_leave, classic_sync};
 pub use group::Group;
 pub use heartbeat::{Refusal, heartbeat, refuse_heartbeat};
-pub(crate) use heartbeat::{paced_interval, resting_interval, unknown_member};
+pub(crate) use heartbeat::{paced_interval, refused, resting_interval, unknown_member};
 pub use leave::tick;
 pub(crate) use queries::named;
 pub use queries::{CommitScope, describe};
+pub(crate) use size::touched;
 pub use targets::topics_changed;
 
 /// Removes an empty KIP-848 group, so that a classic one can take its place. Its offsets stay.

@@ -7,12 +7,13 @@
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{ErrorCode, TopicId};
 
-use super::Offsets;
+use super::{Offsets, staged};
 use crate::batch::Marker;
 use crate::call::{CallId, CommitInTransaction, CommitOffsets, CommitPartition, CommitTopic};
 use crate::classic;
 use crate::draft::{Decision, Draft};
 use crate::group::{Change, Group};
+use crate::memory::Growth;
 use crate::record::{Committed, EXPIRE_BY_RULE, Record};
 use crate::reply::{CommittedTopic, Reply};
 use crate::settings::Settings;
@@ -27,9 +28,18 @@ pub const MIRRORED_EPOCH: i32 = i32::MIN;
 const RETENTION_BY_RULE: i64 = -1;
 /// Limit for the names in all records of one commit.
 const NAMES_BYTES_MAX: usize = 8 << 20;
+/// Metadata that grows by no more than this merely varies in length, as numbers in it do.
+const METADATA_VARIATION_MAX: usize = 64;
+
+/// When the offsets of a commit take effect.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    Immediate,
+    Staged,
+}
 
 pub fn commit(draft: &mut Draft<'_>, offsets: &Offsets, id: CallId, call: &CommitOffsets) {
-    let records = decide(draft, offsets, id, call, validate);
+    let records = decide(draft, offsets, (id, call), Effect::Immediate, validate);
     if is_planted(Bug::AnswerUnwrittenCommit) {
         return;
     }
@@ -48,7 +58,7 @@ pub fn commit_in_transaction(draft: &mut Draft<'_>, offsets: &Offsets, id: CallI
         }
         validate_in_transaction(draft, offsets, call, answer)
     };
-    for record in decide(draft, offsets, id, &call.offsets, validate) {
+    for record in decide(draft, offsets, (id, &call.offsets), Effect::Staged, validate) {
         if is_planted(Bug::ShowOffsetsEarly) {
             draft.record(record);
         } else {
@@ -71,8 +81,8 @@ pub fn end_transaction(offsets: &Offsets, id: CallId, (marker, version): (Marker
 fn decide(
     draft: &mut Draft<'_>,
     offsets: &Offsets,
-    id: CallId,
-    call: &CommitOffsets,
+    (id, call): (CallId, &CommitOffsets),
+    effect: Effect,
     validate: impl FnOnce(&mut Draft<'_>, &Offsets, &CommitOffsets, &[CommittedTopic]) -> Result<(), ErrorCode>,
 ) -> Vec<Record> {
     let mut records = Vec::new();
@@ -102,9 +112,11 @@ fn decide(
             .and_then(|()| check_renames(draft))
             .and_then(|()| check_kind(draft, call))
             .and_then(|()| validate(draft, offsets, call, &answer));
-        match validated.and_then(|()| check_room(draft)) {
+        // A commit from a client that is not a member creates its group.
+        match validated.and_then(|()| draft.admit_group().map_err(|refusal| refusal.error)) {
             Ok(()) => {
                 protect_local_progress(draft, offsets, call, &mut answer);
+                check_growth(draft, offsets, call, effect, &mut answer);
                 records = accepted(draft, call, &answer);
             }
             Err(refused) => {
@@ -164,12 +176,36 @@ fn check_renames(draft: &Draft<'_>) -> Result<(), ErrorCode> {
     }
 }
 
-/// A commit from a client that is not a member creates its group.
-fn check_room(draft: &Draft<'_>) -> Result<(), ErrorCode> {
-    if draft.exceeds_group_limit {
-        Err(ErrorCode::PolicyViolation)
-    } else {
-        Ok(())
+/// Refuses the partitions whose offsets need memory that the budget does not have. The others are committed.
+fn check_growth(
+    draft: &mut Draft<'_>,
+    offsets: &Offsets,
+    call: &CommitOffsets,
+    effect: Effect,
+    answer: &mut [CommittedTopic],
+) {
+    if draft.memory.allows_existing() {
+        return;
+    }
+    let mut bytes = 0;
+    for topic in &call.topics {
+        let metadata = topic.partitions.iter().map(|partition| partition.metadata.as_deref());
+        bytes += metadata
+            .map(|metadata| staged::offset_bytes(&topic.name, metadata.unwrap_or_default()))
+            .sum::<usize>();
+    }
+    for (topic, answered) in call.topics.iter().zip(answer) {
+        let partitions = topic.partitions.iter().zip(&mut answered.partitions);
+        for (partition, (index, error)) in partitions.filter(|(_, (_, error))| *error == ErrorCode::None) {
+            let length = partition.metadata.as_ref().map_or(0, String::len);
+            let stored = offsets.get(&call.group, &topic.name, *index);
+            let growth = match stored.map(|stored| length.saturating_sub(stored.metadata.len())) {
+                Some(0) if effect == Effect::Immediate => continue,
+                Some(..=METADATA_VARIATION_MAX) => Growth::Running { bytes },
+                Some(_) | None => Growth::Lasting,
+            };
+            *error = draft.reserve(growth).err().unwrap_or(ErrorCode::None);
+        }
     }
 }
 

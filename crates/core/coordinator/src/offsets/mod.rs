@@ -30,15 +30,17 @@ mod transactional_test;
 
 use std::collections::BTreeMap;
 
-use klamm_types::TopicId;
+use klamm_types::{Moment, TopicId};
 
 use crate::group::Change;
+use crate::memory::sizes;
 use crate::record::{Committed, Record};
 
 pub use commit::{MIRRORED_EPOCH, commit, commit_in_transaction, end_transaction};
 pub use queries::{describe_group, fetch, list_groups};
 pub(crate) use removal::is_empty;
 pub use removal::{delete, delete_group, expire};
+pub(crate) use staged::Bookmark;
 pub use staged::Staged;
 
 /// By topic and partition.
@@ -53,6 +55,8 @@ pub struct Offsets {
     /// created again is a different one.
     users: BTreeMap<(String, TopicId), BTreeMap<String, usize>>,
     count: usize,
+    /// The size of `groups` and `users`.
+    bytes: usize,
     staged: Staged,
 }
 
@@ -140,6 +144,15 @@ impl Offsets {
         self.count == 0
     }
 
+    /// The estimated memory, including the offsets of open transactions.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes + self.staged.bytes()
+    }
+
+    pub(crate) fn forget_idle_writers(&mut self, now: Moment, bookmark: &mut Bookmark) {
+        self.staged.forget_idle_writers(now, bookmark);
+    }
+
     /// Checks what must hold after every change.
     pub fn validate(&self) -> Result<(), String> {
         self.staged.validate()?;
@@ -154,8 +167,8 @@ impl Offsets {
                 }
             }
         }
-        if (&again.users, again.count) != (&self.users, self.count) {
-            return Err("the index by topic does not match the offsets".to_owned());
+        if (&again.users, again.count, again.bytes) != (&self.users, self.count, self.bytes) {
+            return Err("the index by topic or the size does not match the offsets".to_owned());
         }
         Ok(())
     }
@@ -163,7 +176,11 @@ impl Offsets {
     fn put(&mut self, group: &str, topic: &str, partition: i32, committed: Committed) {
         let id = committed.topic_id;
         let topics = entry(&mut self.groups, group);
+        self.bytes -= tree_bytes(group, topics, topic);
+        self.bytes += sizes::text(&committed.metadata);
         let former = entry(topics, topic).insert(partition, committed);
+        self.bytes += tree_bytes(group, topics, topic);
+        self.bytes -= former.as_ref().map_or(0, |former| sizes::text(&former.metadata));
         if former.as_ref().is_some_and(|former| former.topic_id == id) {
             return;
         }
@@ -179,12 +196,14 @@ impl Offsets {
         let Some(topics) = self.groups.get_mut(group) else {
             return;
         };
+        let before = tree_bytes(group, topics, topic);
         let Some(former) = topics.get_mut(topic).and_then(|offsets| offsets.remove(&partition)) else {
             return;
         };
         if topics.get(topic).is_some_and(BTreeMap::is_empty) {
             topics.remove(topic);
         }
+        self.bytes -= before - tree_bytes(group, topics, topic) + sizes::text(&former.metadata);
         if topics.is_empty() {
             self.groups.remove(group);
         }
@@ -207,6 +226,18 @@ impl Offsets {
             self.users.remove(&key);
         }
     }
+}
+
+/// The memory of a group's own entry and of one of its topics, without the offsets' metadata.
+fn tree_bytes(group: &str, topics: &ByTopic, topic: &str) -> usize {
+    if topics.is_empty() {
+        return 0;
+    }
+    let user = sizes::entry::<(String, usize)>() + sizes::text(group);
+    let of_topic = topics
+        .get(topic)
+        .map_or(0, |offsets| sizes::text(topic) + sizes::map(offsets) + user);
+    sizes::entry::<(String, ByTopic)>() + sizes::text(group) + sizes::map(topics) + of_topic
 }
 
 /// The entry for a name. The name is copied only if it is new.

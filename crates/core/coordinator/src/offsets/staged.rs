@@ -5,19 +5,24 @@
 //! commit, or a later one that became visible first, therefore removes the earlier ones from here.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use klamm_types::{ErrorCode, ProducerEpoch, ProducerId};
+use klamm_types::{ErrorCode, Moment, ProducerEpoch, ProducerId};
 
 use crate::batch::{Marker, Outcome, Producer};
+use crate::memory::sizes;
 use crate::record::Committed;
 use crate::transactions::TransactionVersion;
 
 /// How many producers without an open transaction are remembered, so that their late requests are refused. Not fewer than
 /// the leader of the partition remembers: it would refuse what is accepted here, which ends the shard.
 const ENDED_MAX: usize = 65_536;
+/// They are remembered for at least this long, and at most twice as long. A leader forgets them after a day by default.
+const ENDED_AGE_MIN: Duration = Duration::from_secs(7 * 86_400);
 
 /// By topic and partition, then by producer.
-type OfGroup = BTreeMap<(String, i32), BTreeMap<ProducerId, Offset>>;
+type OfGroup = BTreeMap<(String, i32), OfPartition>;
+type OfPartition = BTreeMap<ProducerId, Offset>;
 
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,6 +33,8 @@ pub struct Staged {
     ended: BTreeMap<u64, ProducerId>,
     /// Counts what was applied, which is the order of the log.
     last: u64,
+    /// The size of `groups`, and of the group names in `writers`.
+    bytes: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +55,9 @@ struct Writer {
     ended: Option<u64>,
     last_marker: u64,
 }
+
+/// How far the log had come at an earlier moment. Not part of [`Staged`], which follows from the log alone.
+pub(crate) type Bookmark = Option<(Moment, u64)>;
 
 /// An offset that became visible, with group, topic and partition.
 pub type Visible = (String, String, i32, Committed);
@@ -86,14 +96,19 @@ impl Staged {
         self.last += 1;
         let writer = self.writers.entry(producer.id).or_default();
         writer.epoch = writer.epoch.max(producer.epoch);
-        writer.groups.insert(group.to_owned());
+        if writer.groups.insert(group.to_owned()) {
+            self.bytes += group_bytes(group);
+        }
         if let Some(ended) = writer.ended.take() {
             self.ended.remove(&ended);
         }
         let of_group = self.groups.entry(group.to_owned()).or_default();
         let of_partition = of_group.entry((topic.to_owned(), partition)).or_default();
         let number = self.last;
-        of_partition.insert(producer.id, Offset { number, committed });
+        self.bytes += offset_bytes(topic, &committed.metadata);
+        if let Some(former) = of_partition.insert(producer.id, Offset { number, committed }) {
+            self.bytes -= offset_bytes(topic, &former.committed.metadata);
+        }
     }
 
     /// Applies a marker. Returns the offsets that become visible, in the order of the log.
@@ -115,6 +130,7 @@ impl Staged {
         }
         let mut written = Vec::new();
         for group in groups {
+            self.bytes -= group_bytes(&group);
             self.take(&group, marker.producer.id, &mut written);
         }
         if marker.outcome == Outcome::Abort {
@@ -134,6 +150,7 @@ impl Staged {
         };
         of_group.retain(|(topic, partition), of_partition| {
             if let Some(Offset { number, committed }) = of_partition.remove(&producer) {
+                self.bytes -= offset_bytes(topic, &committed.metadata);
                 written.push((number, (group.to_owned(), topic.clone(), *partition, committed)));
             }
             !of_partition.is_empty()
@@ -154,7 +171,9 @@ impl Staged {
         };
         let key = (topic.to_owned(), partition);
         if let Some(of_partition) = of_group.get_mut(&key) {
-            of_partition.retain(|_, offset| offset.number > number);
+            for (_, offset) in of_partition.extract_if(.., |_, offset| offset.number <= number) {
+                self.bytes -= offset_bytes(topic, &offset.committed.metadata);
+            }
             if of_partition.is_empty() {
                 of_group.remove(&key);
             }
@@ -191,8 +210,32 @@ impl Staged {
         offsets.map(|((topic, partition), _)| (topic.as_str(), *partition))
     }
 
+    /// Forgets the producers whose last transaction ended long ago. To be called regularly.
+    pub(super) fn forget_idle_writers(&mut self, now: Moment, bookmark: &mut Bookmark) {
+        let (since, number) = *bookmark.get_or_insert((now, self.last));
+        if now.since(since) >= ENDED_AGE_MIN {
+            for (_, producer) in self.ended.extract_if(..=number, |_, _| true) {
+                self.writers.remove(&producer);
+            }
+            *bookmark = Some((now, self.last));
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes + sizes::map(&self.writers) + sizes::map(&self.ended)
+    }
+
     /// Checks what must hold after every change.
     pub fn validate(&self) -> Result<(), String> {
+        let names = self.writers.values().flat_map(|writer| &writer.groups);
+        let mut bytes: usize = names.map(|group| group_bytes(group)).sum();
+        for ((topic, _), offsets) in self.groups.values().flatten() {
+            let metadata = offsets.values().map(|offset| &offset.committed.metadata);
+            bytes += metadata.map(|metadata| offset_bytes(topic, metadata)).sum::<usize>();
+        }
+        if bytes != self.bytes {
+            return Err(format!("the staged offsets have {bytes} bytes, not {}", self.bytes));
+        }
         for (group, offsets) in &self.groups {
             if offsets.is_empty() || offsets.values().any(BTreeMap::is_empty) {
                 return Err(format!("{group}: an empty map of staged offsets is kept"));
@@ -206,4 +249,15 @@ impl Staged {
         }
         Ok(())
     }
+}
+
+/// The memory of one staged offset, which nearly always has a tree of its own.
+pub(super) fn offset_bytes(topic: &str, metadata: &str) -> usize {
+    let trees = sizes::entry::<((String, i32), OfPartition)>() + sizes::node::<(ProducerId, Offset)>();
+    trees + sizes::text(topic) + sizes::text(metadata)
+}
+
+/// The memory for a group in one producer's transaction.
+fn group_bytes(group: &str) -> usize {
+    sizes::node::<((String, i32), OfPartition)>() + sizes::node::<String>() + 2 * sizes::text(group)
 }

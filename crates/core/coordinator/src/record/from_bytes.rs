@@ -149,8 +149,9 @@ fn classic_group(value: GroupMetadataValue<'_>) -> ClassicGroup {
             given => given,
         },
         session_timeout_ms: member.session_timeout,
-        subscription: member.subscription,
-        assignment: member.assignment,
+        // A slice would keep the whole read buffer alive.
+        subscription: Bytes::copy_from_slice(&member.subscription),
+        assignment: Bytes::copy_from_slice(&member.assignment),
     });
     ClassicGroup {
         protocol_type: value.protocol_type.to_owned(),
@@ -175,7 +176,7 @@ fn consumer_member(value: ConsumerGroupMemberMetadataValue<'_>) -> ConsumerMembe
         protocols: classic
             .supported_protocols
             .into_iter()
-            .map(|protocol| (protocol.name.to_owned(), protocol.metadata))
+            .map(|protocol| (protocol.name.to_owned(), Bytes::copy_from_slice(&protocol.metadata)))
             .collect(),
     });
     ConsumerMember {

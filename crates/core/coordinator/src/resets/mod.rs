@@ -23,6 +23,7 @@ pub(crate) use undo::undo;
 pub use undo::{Described, DescribedPartition, Undo};
 
 use crate::group::Change;
+use crate::memory::sizes;
 use crate::record::Record;
 
 /// This many groups' tombstones fit into one decision even with the longest group id.
@@ -34,19 +35,32 @@ pub(crate) struct Resets {
     groups: BTreeMap<String, BTreeMap<Certainty, Reset>>,
     /// The groups that have a reset, but no longer exist.
     orphans: BTreeSet<String>,
+    /// The size of the resets' partitions.
     bytes: usize,
+    /// The size of the keys of `groups`.
+    name_bytes: usize,
 }
 
 impl Resets {
     pub fn apply(&mut self, group: &str, certainty: Certainty, value: Option<&Reset>) {
-        let resets = self.groups.entry(group.to_owned()).or_default();
+        let resets = self.groups.entry(group.to_owned()).or_insert_with(|| {
+            self.name_bytes += sizes::text(group);
+            BTreeMap::new()
+        });
         self.bytes -= resets.remove(&certainty).as_ref().map_or(0, Reset::size);
         if let Some(reset) = value {
             self.bytes += reset.size();
             resets.insert(certainty, reset.clone());
         } else if resets.is_empty() {
             self.groups.remove(group);
+            self.name_bytes -= sizes::text(group);
         }
+    }
+
+    /// The estimated memory.
+    pub fn bytes(&self) -> usize {
+        let trees = sizes::map(&self.groups) + self.groups.len() * sizes::node::<(Certainty, Reset)>();
+        trees + self.name_bytes + sizes::heap(self.bytes)
     }
 
     pub fn group_exists(&mut self, group: &str) {

@@ -14,6 +14,7 @@ use super::{Certainty, Reset, reset_record};
 use crate::call::Call;
 use crate::draft::Decision;
 use crate::group::Change;
+use crate::memory::Growth;
 use crate::offsets::MIRRORED_EPOCH;
 use crate::record::Record;
 use crate::shard::{At, Shard};
@@ -97,7 +98,11 @@ pub(crate) fn remember(shard: &Shard, at: At, undoable: &Undoable, mut decision:
     if let Some(certainty) = certainty {
         let replaced = shard.resets().of(group).filter(|(kind, _)| *kind <= certainty);
         let used = shard.resets().bytes - replaced.map(|(_, reset)| reset.size()).sum::<usize>();
-        let room = RESET_BYTES_MAX.min(SHARD_BYTES_MAX.saturating_sub(used));
+        let room = if shard.memory().allows(Growth::Lasting) {
+            RESET_BYTES_MAX.min(SHARD_BYTES_MAX.saturating_sub(used))
+        } else {
+            0
+        };
         let reset = Reset {
             id: (at.draw as i64 & i64::MAX).max(1),
             at: at.wall,

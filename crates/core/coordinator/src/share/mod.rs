@@ -17,6 +17,7 @@ mod presence;
 mod record;
 #[cfg(test)]
 mod share_test;
+mod size;
 
 use klamm_types::ErrorCode;
 
@@ -35,6 +36,7 @@ pub(crate) use partitions::{of_deleted_topics, restore, store};
 pub use presence::Session;
 pub(crate) use record::decode;
 pub use record::{Assignment, Record, Subscription};
+pub(crate) use size::touched;
 
 /// The group type and protocol type in ListGroups.
 pub const KIND: &str = "share";
@@ -75,10 +77,7 @@ fn not_found(name: &str, cause: &str) -> Refusal {
 }
 
 fn create_if_missing(draft: &mut Draft<'_>, shard: &Shard) -> Result<(), Refusal> {
-    if draft.exceeds_group_limit {
-        let message = "the cluster setting klamm.max.groups allows no more groups";
-        return Err(Refusal::new(ErrorCode::PolicyViolation, message));
-    }
+    draft.admit_group()?;
     if find(draft, shard)?.is_none() {
         write(draft, Record::Epoch(Some(1)));
     }

@@ -86,11 +86,7 @@ fn claim_name(draft: &mut Draft<'_>) -> Result<(), Refusal> {
             Err(Refusal::new(ErrorCode::GroupIdNotFound, message))
         }
         Some(_) => existing(draft).map(drop),
-        None if draft.exceeds_group_limit => {
-            let message = "the cluster setting klamm.max.groups allows no more groups";
-            Err(Refusal::new(ErrorCode::PolicyViolation, message))
-        }
-        None => Ok(()),
+        None => draft.admit_group(),
     }
 }
 

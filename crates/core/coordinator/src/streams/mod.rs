@@ -24,6 +24,7 @@ mod member;
 mod queries;
 mod reconcile;
 mod record;
+mod size;
 mod targets;
 #[cfg(test)]
 mod tests;
@@ -46,6 +47,7 @@ pub(crate) use leave::tick;
 pub(crate) use queries::describe;
 pub use record::Record;
 pub(crate) use record::{decode, has_type};
+pub(crate) use size::touched;
 pub(crate) use targets::surroundings_changed;
 pub use topology::{CopartitionGroup, InternalTopic, Subtopology, Topology};
 

@@ -23,10 +23,13 @@ mod draft;
 mod end;
 mod init;
 mod markers;
+#[cfg(test)]
+mod memory_test;
 mod partitions;
 mod queries;
 mod record;
 mod shard;
+mod size;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]

@@ -9,9 +9,12 @@ use klamm_types::{ErrorCode, Moment, ProducerId};
 use klamm_wire::EncodeError;
 
 use super::draft::{Draft, Entry, Ground, Progress};
-use super::{Call, Effect, MarkersAnswered, Record, Reply, Settings, State, Transaction, markers, partitions, queries};
+use super::{
+    Call, Effect, MarkersAnswered, Record, Reply, Settings, State, Transaction, markers, partitions, queries, size,
+};
 use crate::batch::BatchKind;
 use crate::call::CallId;
+use crate::memory::{Growth, Memory};
 use crate::record::Unreadable;
 use crate::serving::{Coordinator, Decided, Written};
 use crate::shard::At;
@@ -20,7 +23,7 @@ use crate::shard::At;
 const IDS_PER_TICK_MAX: usize = 64;
 /// With fewer spare producer ids than this, the shell should provide some.
 const SPARE_IDS_MIN: usize = 2;
-/// Exempt from the limit on ids, so that schemas can be registered in a full cluster.
+/// Exempt from the limits on ids and memory, so that schemas can be registered in a full cluster.
 const SCHEMA_REGISTRY_ID: &str = "klamm-schema-registry";
 
 /// What can happen to a shard that is serving.
@@ -48,6 +51,9 @@ pub struct Shard {
     settings: Arc<Settings>,
     coordinator_epoch: i32,
     entries: BTreeMap<String, Entry>,
+    /// The size of `entries` and their wake-ups.
+    bytes: usize,
+    memory: Memory,
     ids_max: usize,
     spare_ids: Vec<ProducerId>,
     /// One entry for each id with a deadline.
@@ -62,6 +68,8 @@ impl Shard {
             settings,
             coordinator_epoch,
             entries: BTreeMap::new(),
+            bytes: 0,
+            memory: Memory::default(),
             ids_max: usize::MAX,
             spare_ids: Vec::new(),
             wakes: BTreeSet::new(),
@@ -98,7 +106,11 @@ impl Shard {
             Call::Init(init) if !self.has_room_for(&init.id) => call.refusal(ErrorCode::PolicyViolation),
             Call::Init(_) | Call::AddPartitions(_) | Call::End(_) => {
                 let name = call.id().unwrap_or_default().to_owned();
-                return self.draft(at, &name, decided, |draft| draft.call(id, call));
+                let Some(growth) = self.refused_growth(&name, &call) else {
+                    return self.draft(at, &name, decided, |draft| draft.call(id, call));
+                };
+                decided.lacks_memory = true;
+                call.refusal(growth.error())
             }
         };
         decided.replies.push((id, reply));
@@ -106,6 +118,26 @@ impl Shard {
 
     fn has_room_for(&self, id: &str) -> bool {
         self.entries.len() < self.ids_max || self.entries.contains_key(id) || id == SCHEMA_REGISTRY_ID
+    }
+
+    /// What the call would add, if the memory budget has no room for that. A transaction can always end.
+    fn refused_growth(&self, id: &str, call: &Call) -> Option<Growth> {
+        if self.memory.allows(Growth::New) || id == SCHEMA_REGISTRY_ID {
+            return None;
+        }
+        let growth = match (call, self.transaction(id)) {
+            (Call::Init(_), None) => Growth::New,
+            (Call::AddPartitions(call), Some(transaction)) => {
+                let has = |(topic, partition)| partitions::contains(&transaction.partitions, topic, partition);
+                if partitions::each(&call.partitions).all(has) {
+                    return None;
+                }
+                let bytes = size::of_partitions(&transaction.partitions) + size::of_partitions(&call.partitions);
+                Growth::Running { bytes }
+            }
+            _ => return None,
+        };
+        (!self.memory.allows(growth)).then_some(growth)
     }
 
     /// Lets `decide` change a copy of the id's state, and adds the outcome to `decided`.
@@ -132,7 +164,9 @@ impl Shard {
 
     fn change(&mut self, at: At, id: &str, change: impl FnOnce(&mut Entry)) {
         let entry = self.entries.entry(id.to_owned()).or_default();
+        self.bytes -= size::of_id(id, entry);
         change(entry);
+        self.bytes += size::of_id(id, entry);
         if *entry == Entry::default() {
             self.entries.remove(id);
         }
@@ -257,7 +291,19 @@ impl Coordinator for Shard {
 
     fn ticked(&mut self, _: At) {}
 
+    fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn set_memory(&mut self, memory: Memory) {
+        self.memory = memory;
+    }
+
     fn validate(&self) -> Result<(), String> {
+        let bytes: usize = self.entries.iter().map(|(id, entry)| size::of_id(id, entry)).sum();
+        if bytes != self.bytes {
+            return Err(format!("the ids have {bytes} bytes, not {}", self.bytes));
+        }
         for (id, entry) in &self.entries {
             let Some(transaction) = &entry.transaction else {
                 return Err(format!("{id}: an id without a state is kept"));

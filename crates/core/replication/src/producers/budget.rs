@@ -1,8 +1,11 @@
 //! Expires the producers of many partitions, and bounds their total number.
 //!
-//! A retry from a forgotten producer is appended again. So a full budget forgets only idle producers, and otherwise
-//! refuses new ones. Followers cannot refuse a batch, and forget their oldest producers at twice the budget. Partitions
-//! with few producers are never affected, and neither are open transactions.
+//! Producers have a share of the memory, and borrow more from a pool while the node has memory to spare. That is how the
+//! old and the new instances of a redeployed application both fit.
+//!
+//! A retry from a forgotten producer is appended again. So only idle producers are forgotten to return what was borrowed,
+//! and new ones are refused while nothing more can be borrowed. Followers cannot refuse a batch, and forget their oldest
+//! producers at twice the pool. Partitions with few producers are never affected, and neither are open transactions.
 
 use std::time::Duration;
 
@@ -20,10 +23,38 @@ const JUMP_MS_MIN: u64 = 2_000;
 /// Every active producer has written again this long after a start or a jump, so all ages are trusted from then on.
 const SETTLING_TIME: Duration = Duration::from_secs(3600);
 
+/// The memory for the producers of all workers of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProducerMemory {
+    /// Producers may always use this much.
+    pub share_bytes: usize,
+    /// The limit on the sum of producers and coordinators, up to which producers borrow. At least `share_bytes`.
+    pub pool_bytes: usize,
+    /// The sum of [`ProducerBudget::bytes`] over all workers.
+    pub used_bytes: usize,
+    pub coordinator_bytes: usize,
+    /// The process is near its memory limit, so nothing is free to borrow.
+    pub is_short: bool,
+}
+
+impl ProducerMemory {
+    /// The size at which new producers are refused now.
+    pub fn bytes_max(self) -> usize {
+        if self.is_short {
+            self.share_bytes
+        } else {
+            self.pool_bytes
+                .saturating_sub(self.coordinator_bytes)
+                .max(self.share_bytes)
+        }
+    }
+}
+
 /// The producers of one worker. A producer counts once in each partition.
 #[derive(Debug)]
 pub struct ProducerBudget {
-    count_max: usize,
+    /// The worker's part of the share. Idle producers are kept only within it.
+    share: usize,
     count: usize,
     /// Every partition may have this many producers.
     guaranteed: usize,
@@ -36,9 +67,10 @@ pub struct ProducerBudget {
 pub type Expiring<'a> = (&'a mut ProducerTable, Duration);
 
 impl ProducerBudget {
-    pub fn new(bytes: usize, now: Now) -> ProducerBudget {
+    /// `share_bytes` is this worker's part of [`ProducerMemory::share_bytes`].
+    pub fn new(share_bytes: usize, now: Now) -> ProducerBudget {
         ProducerBudget {
-            count_max: (bytes / PRODUCER_BYTES).max(1),
+            share: (share_bytes / PRODUCER_BYTES).max(1),
             count: 0,
             guaranteed: 1,
             swept_at: now,
@@ -51,19 +83,32 @@ impl ProducerBudget {
         self.count
     }
 
+    pub fn bytes(&self) -> usize {
+        self.count * PRODUCER_BYTES
+    }
+
     /// Whether a leader may append a batch of this producer. Counts the producer if it is new.
-    pub fn admit(&mut self, table: &ProducerTable, producer: ProducerId) -> bool {
+    pub fn admit(
+        &mut self,
+        table: &ProducerTable,
+        producer: ProducerId,
+        memory: impl FnOnce() -> ProducerMemory,
+    ) -> bool {
         if table.get(producer).is_some() {
             return true;
         }
-        let has_room = self.count < self.count_max || table.len() < self.guaranteed;
+        let memory = memory();
+        let has_room = memory.used_bytes < memory.bytes_max() || table.len() < self.guaranteed;
         self.count += usize::from(has_room);
         has_room
     }
 
-    /// Expires producers, and makes room if the budget is nearly full. Returns how many producers were forgotten before
+    /// Expires producers, and makes room if the share is nearly full. Returns how many producers were forgotten before
     /// their expiry. The worker calls this every few seconds, with all its replicas.
-    pub fn sweep(&mut self, now: Now, tables: &mut [Expiring<'_>]) -> usize {
+    pub fn sweep(&mut self, now: Now, tables: &mut [Expiring<'_>], memory: ProducerMemory) -> usize {
+        let of_others = memory.used_bytes.saturating_sub(self.bytes());
+        // This limit ignores coordinators and shortages, which must not cost an active producer its state.
+        let count_max = memory.pool_bytes.saturating_mul(2).saturating_sub(of_others) / PRODUCER_BYTES;
         self.watch_clock(now);
         for (table, expiration) in tables.iter_mut() {
             table.clamp_last_seen(now.wall);
@@ -71,7 +116,7 @@ impl ProducerBudget {
                 table.expire(now.wall, *expiration);
             }
         }
-        self.guaranteed = (self.count_max / 2 / tables.len().max(1)).max(1);
+        self.guaranteed = (self.share / 2 / tables.len().max(1)).max(1);
         self.count = tables.iter().map(|(table, _)| table.len()).sum();
         let before = self.count;
         // Halving the age approximates the order by age across all tables.
@@ -79,9 +124,9 @@ impl ProducerBudget {
         for age in ages {
             let is_idle = age >= IDLE_MIN && self.trusts(age);
             let target = if is_idle {
-                self.count_max / 8 * 7
+                self.share / 8 * 7
             } else {
-                2 * self.count_max
+                count_max.max(2 * self.share)
             };
             for (table, _) in tables.iter_mut() {
                 if self.count <= target {
@@ -133,12 +178,55 @@ mod tests {
         }
     }
 
+    /// A node with this one worker, and with nothing to borrow.
+    fn alone(budget: &ProducerBudget) -> ProducerMemory {
+        ProducerMemory {
+            share_bytes: budget.share * PRODUCER_BYTES,
+            pool_bytes: budget.share * PRODUCER_BYTES,
+            used_bytes: budget.bytes(),
+            coordinator_bytes: 0,
+            is_short: false,
+        }
+    }
+
+    fn admit(budget: &mut ProducerBudget, table: &ProducerTable, producer: i64) -> bool {
+        let memory = alone(budget);
+        budget.admit(table, ProducerId(producer), || memory)
+    }
+
     fn sweep<const N: usize>(budget: &mut ProducerBudget, now: Now, tables: &mut [ProducerTable; N]) -> [usize; N] {
-        budget.sweep(
-            now,
-            &mut tables.each_mut().map(|table| (table, Duration::from_secs(DAY))),
-        );
+        let mut expiring = tables.each_mut().map(|table| (table, Duration::from_secs(DAY)));
+        budget.sweep(now, &mut expiring, alone(budget));
         tables.each_ref().map(ProducerTable::len)
+    }
+
+    #[test]
+    fn producers_borrow_what_is_free_and_return_it_only_when_they_are_idle() {
+        let mut budget = ProducerBudget::new(80 * PRODUCER_BYTES, at(0, 0));
+        let mut table = ProducerTable::default();
+        let free = ProducerMemory {
+            pool_bytes: 320 * PRODUCER_BYTES,
+            used_bytes: 300 * PRODUCER_BYTES,
+            ..alone(&budget)
+        };
+        let short = ProducerMemory { is_short: true, ..free };
+        let [beside_groups, after_failover] = [20, 1000].map(|count| ProducerMemory {
+            coordinator_bytes: count * PRODUCER_BYTES,
+            ..free
+        });
+        write(&mut table, 0..300, at(0, 0));
+        let cases = [free, short, beside_groups, after_failover];
+        assert_eq!(
+            cases.map(|memory| memory.bytes_max() / PRODUCER_BYTES),
+            [320, 80, 300, 80]
+        );
+        let admitted = cases.map(|memory| budget.admit(&table, ProducerId(300), || memory));
+        assert_eq!(admitted, [true, false, false, false]);
+        let forgotten = [299, 299, 301].map(|seconds| {
+            let mut tables = [(&mut table, Duration::from_secs(DAY))];
+            budget.sweep(at(seconds, seconds), &mut tables, short)
+        });
+        assert_eq!(forgotten, [0, 0, 230]);
     }
 
     #[test]
@@ -160,11 +248,11 @@ mod tests {
         write(&mut tables[0], 0..5, at(0, 0));
         write(&mut tables[1], 0..75, at(10, 10));
         assert_eq!(sweep(&mut budget, at(309, 309), &mut tables), [5, 75]);
-        assert!(!budget.admit(&tables[1], ProducerId(100)));
-        assert!(budget.admit(&tables[1], ProducerId(0)) && budget.admit(&tables[0], ProducerId(100)));
+        assert!(!admit(&mut budget, &tables[1], 100));
+        assert!(admit(&mut budget, &tables[1], 0) && admit(&mut budget, &tables[0], 100));
         write(&mut tables[1], 0..1, at(309, 309));
         assert_eq!(sweep(&mut budget, at(310, 310), &mut tables), [5, 65]);
-        assert!(tables[1].get(ProducerId(0)).is_some() && budget.admit(&tables[1], ProducerId(100)));
+        assert!(tables[1].get(ProducerId(0)).is_some() && admit(&mut budget, &tables[1], 100));
     }
 
     #[test]

@@ -20,6 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::load::{LoadError, Source};
 use super::{HISTORY_TOPIC, Inner, shard_number};
 use crate::api::{Acks, ProduceRequest, topic_partition};
+use crate::memory::Charge;
 
 /// Entries that may be queued for the historian. If the queue is full, a shard drops its entries and continues.
 pub(super) const QUEUE_MAX: usize = 4096;
@@ -38,6 +39,10 @@ const READ_BYTES_MAX: usize = 256 << 10;
 /// `klamm group why` waits for 5 s.
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// Further groups get no history once the histories take the coordinators' budget divided by this. A history outlives its
+/// group, so it must never be what fills the budget.
+const BUDGET_DIVISOR: usize = 4;
+
 /// A record of the topic: a key, and a value or a tombstone.
 type KeyValue = (bytes::Bytes, Option<bytes::Bytes>);
 
@@ -47,12 +52,14 @@ pub(super) struct Historian {
     waiting: VecDeque<Entry>,
     /// The histories that were loaded. Each is valid while this broker leads its partition in that epoch.
     loaded: BTreeMap<PartitionId, (LeaderEpoch, History)>,
+    charge: Charge,
 }
 
 impl Historian {
-    pub fn new(inner: Weak<Inner>) -> Historian {
+    pub fn new(inner: &Arc<Inner>) -> Historian {
         Historian {
-            inner,
+            inner: Arc::downgrade(inner),
+            charge: inner.partitions.state_memory().charge(0),
             waiting: VecDeque::new(),
             loaded: BTreeMap::new(),
         }
@@ -94,7 +101,12 @@ impl Historian {
                 self.sweep(&inner).await;
             }
             self.write(&inner).await;
+            self.charge.set(self.bytes());
         }
+    }
+
+    fn bytes(&self) -> usize {
+        self.loaded.values().map(|(_, history)| history.bytes()).sum()
     }
 
     /// Appends the waiting entries whose partitions this broker leads.
@@ -116,12 +128,13 @@ impl Historian {
         }
         self.waiting = left;
         for (partition, entries) in by_partition {
-            let count = entries.len() as u64;
             let Some((source, records)) = self.prepare(inner, &image, partition, &entries).await else {
                 self.waiting.extend(entries);
                 continue;
             };
-            if write_records(&source, &records).await.is_some() {
+            let count = records.len() as u64;
+            inner.metrics.history_lost.add(entries.len() as u64 - count);
+            if records.is_empty() || write_records(&source, &records).await.is_some() {
                 inner.metrics.history_entries.add(count);
             } else {
                 self.loaded.remove(&partition);
@@ -133,7 +146,7 @@ impl Historian {
         inner.metrics.history_lost.add(surplus as u64);
     }
 
-    /// Turns entries into records. `None` if the partition cannot be read yet.
+    /// Turns entries into records, without those for which there is no memory. `None` if the partition cannot be read yet.
     async fn prepare(
         &mut self,
         inner: &Inner,
@@ -142,12 +155,15 @@ impl Historian {
         entries: &[Entry],
     ) -> Option<(Source, Vec<KeyValue>)> {
         let source = source(inner, image, partition)?;
+        let has_room = self.bytes() < inner.partitions.state_memory().coordinators().budget_bytes / BUDGET_DIVISOR;
         let history = self.history(inner, partition, &source).await?;
-        let records = entries.iter().map(|entry| {
-            let (key, value) = history.append(entry);
-            (key, Some(value))
-        });
-        let records: Vec<KeyValue> = records.collect();
+        let mut records = Vec::new();
+        for entry in entries {
+            if has_room || history.has_group(&entry.group) {
+                let (key, value) = history.append(entry);
+                records.push((key, Some(value)));
+            }
+        }
         Some((source, records))
     }
 

@@ -22,7 +22,7 @@ crate::metrics! {
     unknown_outcomes: Counter, "calls";
     /// Group history entries written.
     history_entries: Counter, "entries";
-    /// Group history entries dropped because the queue was full or the write failed.
+    /// Group history entries dropped because the queue or their memory was full, or the write failed.
     history_lost: Counter, "entries";
     /// Partitions with committed offsets that stayed unassigned for too long.
     unowned_partitions: Counter, "partitions";

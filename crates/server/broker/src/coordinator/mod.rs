@@ -162,7 +162,7 @@ impl Coordinators {
         parts.data_runtime.spawn(verification::run(Arc::downgrade(&inner)));
         parts.data_runtime.spawn(share_store::run(Arc::downgrade(&inner)));
         parts.data_runtime.spawn(dead_letters::run(Arc::downgrade(&inner)));
-        let historian = historian::Historian::new(Arc::downgrade(&inner));
+        let historian = historian::Historian::new(&inner);
         parts.data_runtime.spawn(historian.run(entries));
         Coordinators(inner)
     }

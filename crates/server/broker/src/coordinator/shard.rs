@@ -25,6 +25,7 @@ use super::kind::{EffectOf, Kind, ReplyOf};
 use super::load::{LoadError, Source};
 use super::shards::{Ask, Stage};
 use crate::api::{Acks, ProduceRequest};
+use crate::memory::Charge;
 
 /// How long an append may wait for its commit. Callers wait less long.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -117,6 +118,7 @@ impl<K: Kind> Task<K> {
             inner: &self.inner,
             kind: &mut self.kind,
             asks: &mut self.asks,
+            charge: self.inner.partitions.state_memory().charge(shard.bytes()),
             core: Serving::new(shard, limits),
             open: BTreeMap::new(),
             next_call: 0,
@@ -165,6 +167,7 @@ struct Served<'a, K: Kind> {
     kind: &'a mut K,
     asks: &'a mut mpsc::Receiver<Ask<K::Shard>>,
     core: Serving<K::Shard>,
+    charge: Charge,
     open: BTreeMap<CallId, oneshot::Sender<Result<ReplyOf<K>, ErrorCode>>>,
     next_call: u64,
     commits: FuturesOrdered<BoxFuture<'static, (CommitId, Result<(), ErrorCode>)>>,
@@ -250,12 +253,15 @@ impl<K: Kind> Served<'_, K> {
     /// Handles a call and those queued behind it, up to the size of one bundle.
     async fn asked(&mut self, first: Ask<K::Shard>) -> Result<(), End> {
         let is_read_only = self.is_under_min_isr();
+        let memory = self.inner.partitions.state_memory();
         let mut next = Some(first);
         while let Some(Ask { call, answer }) = next {
             let id = CallId(self.next_call);
             self.next_call += 1;
             self.open.insert(id, answer);
             self.inner.metrics.calls.add(1);
+            self.charge.set(self.core.shard().bytes());
+            self.core.set_memory(memory.coordinators());
             let decided = if is_read_only {
                 self.core.call_read_only(self.source.at(), id, call)
             } else {
@@ -270,6 +276,10 @@ impl<K: Kind> Served<'_, K> {
             } else {
                 self.asks.try_recv().ok()
             };
+        }
+        let refusals = self.core.take_memory_refusals();
+        if refusals > 0 {
+            memory.coordinator_refused(K::TOPIC, refusals);
         }
         self.end_bundle().await
     }
@@ -286,6 +296,7 @@ impl<K: Kind> Served<'_, K> {
         if cfg!(debug_assertions) {
             self.core.shard().validate().map_err(End::Invalid)?;
         }
+        self.charge.set(self.core.shard().bytes());
         let (told, appends) = self.core.end_bundle(self.now());
         self.tell(told);
         for append in appends {

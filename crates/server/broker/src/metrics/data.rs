@@ -12,9 +12,9 @@ crate::metrics! {
     slow_produces: Counter, "requests";
     /// Idempotent producers that this broker remembers, counted once per replica.
     producers: Gauge, "producers";
-    /// Producers forgotten before their expiry, because `producer_memory_bytes_max` was used up.
+    /// Producers forgotten before their expiry, to return borrowed memory or because `producer_memory_bytes_max` was used up.
     producers_evicted: Counter, "producers";
-    /// Batches of new producers that were refused, because `producer_memory_bytes_max` was used up.
+    /// Batches of new producers that were refused, because `klamm_memory_producer_limit_bytes` was reached.
     producers_refused: Counter, "batches";
     /// Bytes appended to logs, as leader and as follower.
     appended_bytes: Counter, "bytes";

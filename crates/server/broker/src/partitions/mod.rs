@@ -278,6 +278,11 @@ impl Partitions {
         &self.shared.metrics
     }
 
+    /// The memory of this broker's producers and coordinators.
+    pub fn state_memory(&self) -> &Arc<crate::memory::StateMemory> {
+        &self.shared.state_memory
+    }
+
     /// How long the oldest flush has been waiting or running. A stalled disk shows up here.
     pub fn oldest_flush(&self) -> Option<Duration> {
         let now = self.shared.clock.moment();

@@ -131,6 +131,7 @@ fn make_shared(
     Ok(Shared {
         clock,
         metrics: Metrics::default(),
+        state_memory: crate::memory::StateMemory::new(config.capacity.state),
         directories,
         unopened,
         level: Default::default(),

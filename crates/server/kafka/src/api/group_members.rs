@@ -87,8 +87,9 @@ fn join_call(client: &Client, request: &Request, asked: &JoinGroupRequest<'_>) -
             asked.session_timeout_ms
         },
         protocol_type: asked.protocol_type.to_owned(),
+        // The group keeps these bytes, and a slice would keep the whole request alive.
         protocols: protocols
-            .map(|protocol| (protocol.name.to_owned(), protocol.metadata.clone()))
+            .map(|protocol| (protocol.name.to_owned(), Bytes::copy_from_slice(&protocol.metadata)))
             .collect(),
         reason: owned(asked.reason),
         member_id_rule: if request.version >= MEMBER_ID_REQUIRED_FROM {
@@ -122,7 +123,7 @@ pub(crate) async fn sync(client: &Client, request: &Request) -> Answer {
         instance: owned(asked.group_instance_id),
         protocol,
         assignments: assignments
-            .map(|assignment| (assignment.member_id.to_owned(), assignment.assignment.clone()))
+            .map(|one| (one.member_id.to_owned(), Bytes::copy_from_slice(&one.assignment)))
             .collect(),
     }));
     let synced = match coordinate(client, Operation::Read, call).await {

@@ -366,8 +366,12 @@ settings! {
     response_memory_bytes_max: usize = 0, "bytes", "0, or 1048576 or more", |&bytes| bytes == 0 || bytes >= 1 << 20;
     /// The maximum size of the records in a fetch response, except that the first batch is always returned whole.
     fetch_max_bytes: usize = 57_671_680, "bytes", "1024 or more", |&bytes| bytes >= 1024;
-    /// The memory for the state of idempotent producers, across all replicas. 0 derives it from the memory limit.
+    /// The memory for the state of idempotent producers, across all replicas. With 0, producers have 1/16 of the memory
+    /// limit, and borrow free memory until they and the coordinators have 1/4 together.
     producer_memory_bytes_max: usize = 0, "bytes", "0, or 1048576 or more", |&bytes| bytes == 0 || bytes >= 1 << 20;
+    /// The memory for the groups, offsets and transactions that this broker coordinates. Beyond it, new groups and
+    /// transactional ids are refused, while existing ones keep working. 0 means 1/8 of the memory limit.
+    coordinator_memory_bytes_max: usize = 0, "bytes", "0, or 1048576 or more", |&bytes| bytes == 0 || bytes >= 1 << 20;
     /// The maximum number of client connections across all listeners. Further connections are closed immediately. The
     /// default stands for as many as the limits on open files and memory allow, up to 20,000.
     connections_max: usize = i32::MAX as usize, "connections", "0 or more", |_| true;

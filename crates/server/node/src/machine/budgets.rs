@@ -6,7 +6,11 @@
 //!
 //! Once the sockets' budget is used up, later connections get smaller kernel buffers, but at least 16 KiB for responses
 //! and 200 KiB for requests.
+//!
+//! The buffers' budgets are peaks that seldom coincide, and together they take nearly all memory. The coordinators' state
+//! and what producers borrow therefore overlap with them.
 
+use klamm_broker::memory::StateLimits;
 use klamm_broker::partitions::Capacity;
 
 use super::Machine;
@@ -64,7 +68,6 @@ pub struct Budgets {
 impl Budgets {
     /// A setting replaces the derived value of its own budget.
     pub fn derive(config: &NodeConfig, machine: Machine) -> Budgets {
-        let set_or = |set: usize, derived: usize| if set == 0 { derived } else { set };
         let memory = set_or(config.memory_bytes_max, machine.memory_bytes);
         let part = |divisor: usize, mib_max: usize| (memory / divisor).clamp(MIB, mib_max * MIB);
 
@@ -120,7 +123,7 @@ impl Budgets {
             background_threads: set_or(config.background_threads, data_threads.max(2)),
             partitions: Capacity {
                 small_tails_bytes: set_or(config.tail_bytes_max, part(32, 8192)),
-                producer_bytes: set_or(config.producer_memory_bytes_max, part(16, 8192)),
+                state: state_limits(config, memory),
                 share_cache_bytes: part(64, 64 * data_threads),
                 compaction_bytes: part(32, 96 * compaction_threads * directories),
                 sync_threads: data_threads.clamp(2, 16),
@@ -130,7 +133,7 @@ impl Budgets {
     }
 
     /// The values in effect of the settings whose defaults are derived.
-    pub(crate) fn settings(&self) -> [(&'static str, usize); 14] {
+    pub(crate) fn settings(&self) -> [(&'static str, usize); 15] {
         [
             ("memory_bytes_max", self.machine.memory_bytes),
             ("request_memory_bytes_max", self.request_bytes),
@@ -139,7 +142,8 @@ impl Budgets {
             ("response_memory_bytes_max", self.response_bytes),
             ("replica_queue_bytes_max", self.replica_bytes),
             ("tail_bytes_max", self.tail_bytes),
-            ("producer_memory_bytes_max", self.partitions.producer_bytes),
+            ("producer_memory_bytes_max", self.partitions.state.pool_bytes),
+            ("coordinator_memory_bytes_max", self.partitions.state.coordinator_bytes),
             ("tier_cache_bytes_max", self.tier_cache_bytes),
             ("tier_upload_bytes_max", self.tier_upload_bytes),
             ("connections_max", self.connections),
@@ -149,7 +153,7 @@ impl Budgets {
         ]
     }
 
-    pub(super) fn memory(&self) -> [(&'static str, usize); 15] {
+    pub(super) fn memory(&self) -> [(&'static str, usize); 16] {
         let requests = self.request_bytes.max(self.largest_request_bytes);
         [
             ("requests", requests),
@@ -162,7 +166,8 @@ impl Budgets {
             ("replication", self.replica_bytes.saturating_mul(3)),
             ("recent_batches", self.partitions.small_tails_bytes),
             ("deferred_writes", self.partitions.small_tails_bytes),
-            ("producers", self.partitions.producer_bytes),
+            ("producers", self.partitions.state.producer_share_bytes),
+            ("coordinators", self.partitions.state.coordinator_bytes),
             ("key_order", self.partitions.share_cache_bytes),
             ("compaction", self.partitions.compaction_bytes),
             ("tier_cache", self.tier_cache_bytes),
@@ -194,7 +199,14 @@ impl Budgets {
     pub(super) fn warnings(&self, machine: Machine) -> Vec<String> {
         let sum = |budgets: &[(&str, usize)]| budgets.iter().map(|budget| budget.1).fold(0, usize::saturating_add);
         let mut warnings = Vec::new();
-        let memory = sum(&self.memory()).saturating_add(BASE_BYTES);
+        let state = self.partitions.state;
+        let buffers = sum(&self.memory()) - state.coordinator_bytes;
+        // Running groups and followers' producers may take twice their budgets.
+        let states = state
+            .coordinator_bytes
+            .saturating_add(state.pool_bytes)
+            .saturating_mul(2);
+        let memory = buffers.max(states).saturating_add(BASE_BYTES);
         let limit = machine.memory_bytes.min(self.machine.memory_bytes);
         if memory > limit {
             warnings.push(format!(
@@ -214,6 +226,20 @@ impl Budgets {
         }
         warnings
     }
+}
+
+/// Producers borrow nothing if their memory is set.
+fn state_limits(config: &NodeConfig, memory: usize) -> StateLimits {
+    StateLimits {
+        coordinator_bytes: set_or(config.coordinator_memory_bytes_max, memory / 8),
+        producer_share_bytes: set_or(config.producer_memory_bytes_max, (memory / 16).min(8192 * MIB)),
+        pool_bytes: set_or(config.producer_memory_bytes_max, memory / 4),
+        resident_bytes_max: memory / 4 * 3,
+    }
+}
+
+fn set_or(set: usize, derived: usize) -> usize {
+    if set == 0 { derived } else { set }
 }
 
 #[cfg(test)]

@@ -342,3 +342,24 @@ fn invalid_heartbeats_are_refused() {
         send(&mut bench, valid).unwrap();
     }
 }
+
+#[test]
+fn a_full_memory_budget_refuses_new_groups_and_then_new_members_but_no_rebalance() {
+    let mut bench = bench(4, 0);
+    bench.fill_memory(100);
+    assert_eq!(
+        refusal(&mut bench, Thread::new("a").request()),
+        ErrorCode::PolicyViolation
+    );
+    bench.fill_memory(0);
+    let [first] = started(&mut bench, ["a"]);
+    bench.fill_memory(199);
+    let mut second = Thread::new("b");
+    let reply = send(&mut bench, second.request()).unwrap();
+    second.hear(&reply);
+    bench.fill_memory(200);
+    let third = Thread::new("c").request();
+    assert_eq!(refusal(&mut bench, third), ErrorCode::CoordinatorNotAvailable);
+    settle(&mut bench, &mut [first, second]);
+    assert_eq!(described(&mut bench).state, "Stable");
+}

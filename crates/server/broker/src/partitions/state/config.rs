@@ -31,7 +31,7 @@ pub struct DirectoryConfig {
 pub struct Capacity {
     /// With many busy partitions, their tails may exceed `tails_bytes_max` up to this size.
     pub small_tails_bytes: usize,
-    pub producer_bytes: usize,
+    pub state: crate::memory::StateLimits,
     /// For the batches of share-partitions with key order.
     pub share_cache_bytes: usize,
     /// For the keys of compaction runs.

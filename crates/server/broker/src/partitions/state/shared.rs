@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use crate::backend::Backups;
 use crate::clock::Clock;
+use crate::memory::StateMemory;
 use crate::metrics::Metrics;
 use crate::pace::turns::Turns;
 use crate::partitions::state::config::PartitionsConfig;
@@ -60,6 +61,7 @@ pub struct Shared {
     pub(crate) config: PartitionsConfig,
     pub(crate) clock: Clock,
     pub(crate) metrics: Metrics,
+    pub(crate) state_memory: Arc<StateMemory>,
     pub(crate) slow_log: SlowLog,
     /// Never empty. The first directory also holds the quorum.
     pub(crate) directories: Vec<Arc<Directory>>,

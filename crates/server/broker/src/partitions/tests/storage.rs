@@ -64,7 +64,12 @@ impl Storage {
 
 pub const CAPACITY: crate::partitions::Capacity = crate::partitions::Capacity {
     small_tails_bytes: 128 << 20,
-    producer_bytes: 64 << 20,
+    state: crate::memory::StateLimits {
+        coordinator_bytes: 64 << 20,
+        producer_share_bytes: 64 << 20,
+        pool_bytes: 64 << 20,
+        resident_bytes_max: usize::MAX,
+    },
     share_cache_bytes: 128 << 20,
     compaction_bytes: 96 << 20,
     sync_threads: 2,

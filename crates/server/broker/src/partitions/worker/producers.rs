@@ -21,7 +21,7 @@ pub(super) struct Producers {
 
 impl Producers {
     pub fn new(ctx: &Context) -> Producers {
-        let bytes = ctx.shared.config.capacity.producer_bytes / ctx.shared.workers.inboxes().len();
+        let bytes = ctx.shared.state_memory.producers().share_bytes / ctx.shared.workers.inboxes().len();
         Producers {
             budget: ProducerBudget::new(bytes, ctx.now),
             reported: 0,
@@ -32,10 +32,17 @@ impl Producers {
     /// Whether there is memory for the producer of a client's batch.
     pub fn admit(&mut self, ctx: &Context, replica: &Replica, batch: &Batch) -> bool {
         let header = batch.header();
-        let has_room = !header.has_producer_id() || self.budget.admit(replica.producers(), header.producer_id);
+        let (memory, before) = (&ctx.shared.state_memory, self.budget.bytes());
+        let has_room = !header.has_producer_id()
+            || self
+                .budget
+                .admit(replica.producers(), header.producer_id, || memory.producers());
         if !has_room {
             ctx.shared.metrics.producers_refused.add(1);
+            memory.producer_refused();
             self.warn(ctx, "new producers get KAFKA_STORAGE_ERROR until others are idle");
+        } else if self.budget.bytes() != before {
+            memory.replace_producer_bytes(before, self.budget.bytes());
         }
         has_room
     }
@@ -45,14 +52,20 @@ impl Producers {
             Slot::Ready(hosted, _) => Some(hosted.replica.expiring_producers(ctx.now.moment)),
             Slot::Opening(_) | Slot::Truncating(..) => None,
         });
-        let evicted = self.budget.sweep(ctx.now, &mut tables.collect::<Vec<_>>());
+        let (memory, before) = (&ctx.shared.state_memory, self.budget.bytes());
+        let evicted = self
+            .budget
+            .sweep(ctx.now, &mut tables.collect::<Vec<_>>(), memory.producers());
+        memory.replace_producer_bytes(before, self.budget.bytes());
+        memory.measure_process();
         let count = self.budget.count() as u64;
         ctx.shared
             .metrics
             .producers
             .replace_part(std::mem::replace(&mut self.reported, count), count);
-        if evicted > 0 {
-            ctx.shared.metrics.producers_evicted.add(evicted as u64);
+        ctx.shared.metrics.producers_evicted.add(evicted as u64);
+        // Returning borrowed memory is no cause for a warning.
+        if evicted > 0 && memory.producer_fill().is_nearly_full() {
             self.warn(ctx, "the oldest producers are forgotten before they expire");
         }
     }
