@@ -24,6 +24,7 @@ mod settings;
 mod shapes;
 mod share_dead_letters;
 mod shell;
+mod slow_nodes;
 mod support;
 mod traces;
 mod upgrade;

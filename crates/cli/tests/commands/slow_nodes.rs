@@ -1,0 +1,82 @@
+//! A node with a slow disk is demoted and named, and an operator can demote a node by hand.
+
+use std::io::Write;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::support::{Dev, command, get, klamm, samples};
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Runs `step` until it returns true.
+fn until(what: &str, mut step: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !step() {
+        assert!(began.elapsed() < TIMEOUT, "waited in vain for {what}");
+    }
+}
+
+/// How many partitions broker 3 leads, and in how many it is in sync.
+fn roles(dev: &Dev) -> (usize, usize) {
+    let described = dev.klamm(&["--output", "json", "topic", "describe", "orders"]).json();
+    let partitions = described[0]["partitions"].as_array().unwrap();
+    let count = |has_role: fn(&Value) -> bool| partitions.iter().filter(|one| has_role(one)).count();
+    (
+        count(|one| one["leader"] == 3),
+        count(|one| one["isr"].as_array().unwrap().contains(&json!(3))),
+    )
+}
+
+#[test]
+fn a_slow_node_is_demoted_and_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let (dev, place) = (Dev::start(folder.path()), folder.path().to_str().unwrap());
+    let act = |arguments: &[&str]| klamm(&[&["dev", "--in", place], arguments].concat()).good();
+    dev.klamm(&["topic", "create", "orders", "--partitions", "3"]).good();
+
+    let told = dev.klamm(&["cluster", "demote", "3"]).good();
+    assert!(told.contains("it stays in 3 ISRs"), "{told}");
+    assert_eq!(roles(&dev), (0, 3));
+    dev.klamm(&["cluster", "demote", "3", "--leave-isr"]).good();
+    assert_eq!(roles(&dev), (0, 0));
+    assert_eq!(dev.klamm(&["cluster", "demote", "9"]).code, 4);
+    dev.klamm(&["cluster", "undemote", "3"]).good();
+    until("the leaderships to return", || roles(&dev) == (1, 3));
+
+    let mut producer = command();
+    producer.args([
+        "--bootstrap",
+        &dev.bootstrap,
+        "produce",
+        "orders",
+        "--key-separator",
+        ":",
+    ]);
+    let mut producer = producer.stdin(Stdio::piped()).spawn().unwrap();
+    let (mut input, mut keys) = (producer.stdin.take().unwrap(), 0..);
+    act(&["slow", "3", "--delay", "900ms"]);
+    until("the demotion", || {
+        writeln!(input, "{}:value", keys.next().unwrap()).unwrap();
+        roles(&dev) == (0, 0)
+    });
+    let report = dev.klamm(&["doctor"]).stdout;
+    let named: Vec<&str> = report.lines().filter(|line| line.contains(" is slow: ")).collect();
+    let culprit = "BAD   broker 3: it is slow: its syncs take ";
+    assert!(named.len() == 1 && named[0].starts_with(culprit), "{report}");
+    let why = klamm(&["topic", "why", "orders", "--in", place]).good();
+    assert!(why.contains("broker 3 is much slower than the other brokers"), "{why}");
+    let metrics = samples(&dev.console);
+    let series = "klamm_cluster_demoted_broker{broker=\"3\",scope=\"replicas\",by=\"controller\"}";
+    assert_eq!(metrics.get(series), Some(&1.0));
+    until("a rollout to be possible", || {
+        get(&dev.console, "/in-sync").0.contains("200")
+    });
+
+    // The demoted replica takes over when a healthy node stops.
+    act(&["stop", "2"]);
+    assert_eq!(roles(&dev).1, 3);
+    drop(input);
+    assert!(producer.wait().unwrap().success());
+}
