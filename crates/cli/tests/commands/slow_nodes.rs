@@ -66,7 +66,7 @@ fn a_slow_node_is_demoted_and_named() {
     let culprit = "BAD   broker 3: it is slow: its syncs take ";
     assert!(named.len() == 1 && named[0].starts_with(culprit), "{report}");
     let why = klamm(&["topic", "why", "orders", "--in", place]).good();
-    assert!(why.contains("broker 3 is much slower than the other brokers"), "{why}");
+    assert!(why.contains("broker 3 is holding up the other brokers"), "{why}");
     let metrics = samples(&dev.console);
     let series = "klamm_cluster_demoted_broker{broker=\"3\",scope=\"replicas\",by=\"controller\"}";
     assert_eq!(metrics.get(series), Some(&1.0));

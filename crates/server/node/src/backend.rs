@@ -116,16 +116,11 @@ impl LocalNode for NodeBackend {
     }
 
     fn strands_clients(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async {
-            loop {
-                self.assessments.names_blocked(self.node_id()).await;
-                // A blocked broker publishes its images late.
-                let image = self.partitions.image();
-                if !image.is_alive(self.node_id()) || image.is_demoted(self.node_id()) {
-                    return;
-                }
-            }
-        })
+        // A blocked broker publishes its images late.
+        Box::pin(
+            self.assessments
+                .strand_clients(self.node_id(), || self.partitions.image()),
+        )
     }
 
     fn node_settings(&self) -> Vec<NodeSetting> {

@@ -1,6 +1,7 @@
 //! The controller's assessment of all brokers, which comes with the replies to this broker's heartbeats. Every broker
 //! can thus name a slow one, even if that one no longer answers.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use klamm_broker::backend::BrokerHealth;
@@ -38,13 +39,20 @@ impl Assessments {
         }
     }
 
-    /// Waits for a new assessment in which the broker is blocked.
-    pub async fn names_blocked(&self, broker: NodeId) {
-        let mut news = self.0.subscribe();
+    /// Resolves when this broker's clients may be waiting in vain, although other brokers have taken over: with each
+    /// assessment while it is blocked, and once after a demotion for its link. `image` gives the newest metadata.
+    pub async fn strand_clients(&self, me: NodeId, image: impl Fn() -> Arc<Image>) {
+        let link_demotion = |image: &Image| {
+            let mark = image.demotion(me).filter(|mark| mark.symptom() == Symptom::Network)?;
+            (mark.automatic() != DemotionScope::None && !mark.is_recovering).then_some(mark.changed_at_ms)
+        };
+        let (known, mut news) = (link_demotion(&image()), self.0.subscribe());
         while news.changed().await.is_ok() {
-            let latest = news.borrow_and_update();
+            let (latest, image) = (news.borrow_and_update(), image());
             let slow = latest.as_ref().and_then(|(_, assessment)| assessment.slow.as_ref());
-            if slow.is_some_and(|slow| slow.broker == broker.0 && slow.symptom() == Symptom::Blocked) {
+            let is_blocked = slow.is_some_and(|slow| slow.broker == me.0 && slow.symptom() == Symptom::Blocked);
+            let is_replaced = !image.is_alive(me) || image.is_demoted(me);
+            if (is_blocked && is_replaced) || link_demotion(&image).is_some_and(|at| Some(at) != known) {
                 return;
             }
         }
@@ -98,17 +106,32 @@ fn last_word(name: &str) -> String {
     name.rsplit('_').next().unwrap_or(name).to_ascii_lowercase()
 }
 
+fn adjective(symptom: Symptom) -> &'static str {
+    match symptom {
+        Symptom::Blocked => "blocked",
+        Symptom::Flapping => "flapping",
+        Symptom::Disk | Symptom::Pauses | Symptom::Network | Symptom::Unknown => "slow",
+    }
+}
+
 fn health(image: &Image, assessment: &Assessment, broker: NodeId) -> BrokerHealth {
     let slow = assessment.slow.as_ref().filter(|slow| slow.broker == broker.0);
     let mark = image.demotion(broker).cloned().unwrap_or_default();
     let scope = image.demotion_scope(broker);
     let is_behind = scope == DemotionScope::Replicas && (mark.is_behind || !image.is_alive(broker));
     let (symptom, finding) = match slow {
-        Some(slow) => (slow.symptom(), format!("is slow: {}", slow.evidence)),
+        Some(slow) => (
+            slow.symptom(),
+            format!("is {}: {}", adjective(slow.symptom()), slow.evidence),
+        ),
         None if mark.automatic() == DemotionScope::None => (Symptom::Unknown, String::new()),
         None => (
             mark.symptom(),
-            format!("is on probation after it was slow ({})", mark.evidence),
+            format!(
+                "is on probation after it was {} ({})",
+                adjective(mark.symptom()),
+                mark.evidence
+            ),
         ),
     };
     let demoter = if mark.manual() == scope {

@@ -42,6 +42,8 @@ pub(super) struct SlowBrokers {
     has_new_round: bool,
     /// Since when each demoted broker has been healthy.
     healthy_since: BTreeMap<NodeId, Moment>,
+    /// The time of the last ended demotion that this controller has noticed.
+    ended_at_ms: BTreeMap<NodeId, i64>,
     returning: BTreeMap<NodeId, Returning>,
 }
 
@@ -111,8 +113,9 @@ impl SlowBrokers {
         }
         let brokers = overlay.image().brokers().iter();
         let marks: Vec<Demotion> = brokers.filter_map(|(_, state)| state.demotion.clone()).collect();
-        self.healthy_since
-            .retain(|broker, _| overlay.image().broker(*broker).is_some());
+        let is_registered = |broker: &NodeId| overlay.image().broker(*broker).is_some();
+        self.healthy_since.retain(|broker, _| is_registered(broker));
+        self.ended_at_ms.retain(|broker, _| is_registered(broker));
         for mark in marks {
             let is_found = finding.as_ref().is_some_and(|slow| slow.broker == mark.broker);
             if is_found && let Some(since) = self.healthy_since.get_mut(&NodeId(mark.broker)) {
@@ -139,7 +142,11 @@ impl SlowBrokers {
         let (now, broker) = (step.now.moment, NodeId(mark.broker));
         let scope = overlay.image().demotion_scope(broker);
         if scope == DemotionScope::None {
-            if self.healthy_since.remove(&broker).is_some() {
+            // A demotion may begin and end between two rounds, or end under the previous controller.
+            let ended_at_ms = mark.decision.as_ref().map_or(0, |decision| decision.decided_at_ms);
+            let is_recent = Duration::from_millis(step.now.timestamp.0.abs_diff(ended_at_ms)) < RETURN_TIME_MAX;
+            let is_new = self.ended_at_ms.insert(broker, ended_at_ms) != Some(ended_at_ms);
+            if self.healthy_since.remove(&broker).is_some() || (is_new && is_recent) {
                 self.begin_return(step, mark);
             }
             return;

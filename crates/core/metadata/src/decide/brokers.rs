@@ -13,6 +13,7 @@ use klamm_metadata_records::{id_bytes, uuid};
 use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, NodeId, Timestamp, TopicPartition, counted};
 
 use super::broker_configs::forget_settings;
+use super::demotions::shared_with_demoted;
 use super::directories::{drop_dead_targets, fail_directories};
 use super::leadership::read_partition;
 use super::log_reports::{claim_of_stopped, note_log};
@@ -212,6 +213,10 @@ fn mark_disk(overlay: &mut Overlay, request: &ReportDiskFullRequest) -> Result<(
     for key in keys {
         let successor = successors.choose(overlay.image(), key);
         overlay.change(key, why, |draft| draft.prefer = successor);
+    }
+    // A broker with free space can take over from a demoted one.
+    for key in shared_with_demoted(overlay, broker) {
+        overlay.change(key, why, |_| {});
     }
     Ok(())
 }

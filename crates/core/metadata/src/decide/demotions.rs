@@ -4,7 +4,7 @@
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{Cause, Demotion, DemotionScope};
 use klamm_metadata_records::requests::SlowBroker;
-use klamm_types::NodeId;
+use klamm_types::{NodeId, TopicPartition};
 
 use super::elections::can_take_over;
 use super::overlay::{Overlay, Why};
@@ -142,16 +142,21 @@ fn change(overlay: &mut Overlay, broker: NodeId, why: Why<'_>, edit: impl FnOnce
     new.is_behind &= new.manual().max(new.automatic()) == DemotionScope::Replicas;
     overlay.write(Record::Demotion(new));
     // Another demoted broker may have waited for this one to take over.
+    let mut successors = Successors::of(broker);
+    for key in shared_with_demoted(overlay, broker) {
+        let is_demoted = overlay.image().is_demoted(broker);
+        let successor = successors.choose(overlay.image(), key).filter(|_| is_demoted);
+        overlay.change(key, why, |draft| draft.prefer = successor);
+    }
+}
+
+/// The partitions whose ISR has this broker and a demoted one, which may be the same.
+pub(super) fn shared_with_demoted(overlay: &Overlay, broker: NodeId) -> Vec<TopicPartition> {
     let image = overlay.image();
     let mut keys = overlay.partitions_where(|_, state| {
         state.isr.contains(&broker) && state.isr.iter().any(|&member| image.is_demoted(member))
     });
     // A group history that went first would return to its coordinator.
     keys.sort_by_cached_key(|&key| image.is_group_history(key));
-    let mut successors = Successors::of(broker);
-    for key in keys {
-        let is_demoted = overlay.image().is_demoted(broker);
-        let successor = successors.choose(overlay.image(), key).filter(|_| is_demoted);
-        overlay.change(key, why, |draft| draft.prefer = successor);
-    }
+    keys
 }

@@ -170,7 +170,7 @@ fn sentence(cause: Cause, it: &str, its: &str) -> String {
         Cause::DirectoryChanged => format!("{its} replica moved to another directory"),
         Cause::TierDisabled => "tiered storage was disabled for the topic".to_owned(),
         Cause::Blocked => format!("{it} could not answer clients"),
-        Cause::Slow => format!("{it} is much slower than the other brokers"),
+        Cause::Slow => format!("{it} is holding up the other brokers"),
         Cause::OperatorDemotion => format!("an operator demoted {it}"),
         Cause::Recovered => format!("{it} has recovered"),
         Cause::OperatorUndemotion => format!("an operator ended {its} demotion"),

@@ -33,7 +33,7 @@ use capacity::Capacity;
 pub(crate) use flapping::find_flapping;
 use round::{OpenRound, Round};
 pub use round::{microseconds, to_message};
-use suspect::{INTERMITTENT, LASTING};
+use suspect::{INTERMITTENT, LASTING, LOSSY};
 
 const ROUND: Duration = Duration::from_secs(1);
 /// Brokers with a longer round trip are in different regions.
@@ -83,7 +83,7 @@ impl Latencies {
     }
 
     pub fn find_slow(&self) -> Option<SlowBroker> {
-        [LASTING, INTERMITTENT].iter().find_map(|rule| {
+        [LASTING, LOSSY, INTERMITTENT].iter().find_map(|rule| {
             let rounds = self.last(rule.rounds);
             let suspect = suspect::find(rounds, rule)?;
             (!self.capacity.is_busy(rounds, &suspect)).then(|| suspect.to_message())

@@ -12,9 +12,8 @@ use klamm_types::NodeId;
 
 use super::round::{Cell, Own, Round};
 
-/// A suspect is this many times as slow as the other brokers are among themselves.
 pub(super) const SLOWDOWN: u32 = 4;
-/// The same for a single cell, and for a broker that was slow before.
+/// The slowdown of a single cell, and of a broker that was slow before.
 const CELL_SLOWDOWN: u32 = 2;
 
 /// A broker is a suspect if `slow_rounds` of the last `rounds` reach `latency_min`.
@@ -23,12 +22,26 @@ pub(super) struct Rule {
     pub rounds: usize,
     slow_rounds: usize,
     latency_min: Duration,
+    /// The suspect is this many times as slow as the other brokers are among themselves.
+    slowdown: u32,
+    /// The only symptom that counts.
+    symptom: Option<Symptom>,
 }
 
 pub(super) const LASTING: Rule = Rule {
     rounds: 6,
     slow_rounds: 5,
     latency_min: Duration::from_millis(100),
+    slowdown: SLOWDOWN,
+    symptom: None,
+};
+
+/// A lossy link delays a batch by a retransmission in some seconds, and not at all in others.
+pub(super) const LOSSY: Rule = Rule {
+    rounds: 10,
+    slowdown: 2 * SLOWDOWN,
+    symptom: Some(Symptom::Network),
+    ..LASTING
 };
 
 /// Long stalls that come and go, but end before the session times out.
@@ -36,6 +49,7 @@ pub(super) const INTERMITTENT: Rule = Rule {
     rounds: 30,
     slow_rounds: 10,
     latency_min: Duration::from_millis(500),
+    ..LASTING
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -93,7 +107,7 @@ impl Window<'_> {
         let others_sync = others().map(|other| self.own(other, |own| own.sync)).max()?;
         let others_pause = others().map(|other| self.own(other, |own| Some(own.pause))).max()?;
         let usual = between_others.unwrap_or_default().max(others_sync).max(others_pause);
-        if latency < usual.saturating_mul(SLOWDOWN) {
+        if latency < usual.saturating_mul(self.rule.slowdown) {
             return None;
         }
         let (sync, pause) = (
@@ -124,7 +138,7 @@ impl Window<'_> {
             Symptom::Disk => !others_sync.is_zero() || suspect.is_slow_follower,
             _ => suspect.is_slow_leader || suspect.is_slow_follower,
         };
-        is_proven.then_some(suspect)
+        (is_proven && self.rule.symptom.is_none_or(|wanted| wanted == symptom)).then_some(suspect)
     }
 
     /// One follower alone cannot show which of the two brokers is slow.

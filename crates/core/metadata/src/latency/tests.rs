@@ -157,6 +157,9 @@ fn a_stall_counts_only_if_it_lasts_or_keeps_returning() {
     assert_eq!(culprit([(4, &slow), (30, &fast), (4, &slow), (30, &fast)]), None);
     let returning = [(2, &slow), (3, &fast)].into_iter().cycle().take(20);
     assert_eq!(judge(returning).map(|(took, slow)| (took, slow.broker)), Some((22, 3)));
+    let retransmitting = second([[3, 4, 210], [4, 3, 210], FAST[2]], [2; 3]);
+    let lossy = [(1, &retransmitting), (1, &fast)].into_iter().cycle().take(20);
+    assert_eq!(judge(lossy).map(|(took, slow)| (took, slow.broker)), Some((9, 3)));
 }
 
 #[test]

@@ -24,13 +24,13 @@ pub(crate) enum Subscribed {
 impl Leader {
     pub fn subscribe(&mut self, ctx: &mut Context<'_>, subscribe: Subscribe) -> Subscribed {
         let tiered_end = self.tiered_end(ctx.log);
-        let leader_epoch = self.epoch;
+        let (leader_epoch, follower) = (self.epoch, subscribe.follower);
         let refuse = |error| SubscribeAnswer::Refused { error, leader_epoch };
-        let Some(peer) = self.peers.get_mut(&subscribe.follower) else {
+        let Some(peer) = self.peers.get_mut(&follower) else {
             answer_subscribe(ctx, &subscribe, refuse(ErrorCode::ReplicaNotAvailable));
             return Subscribed::Answered;
         };
-        match self.view.brokers.get(&subscribe.follower) {
+        match self.view.brokers.get(&follower) {
             Some(broker) if broker.epoch > subscribe.broker_epoch => {
                 answer_subscribe(ctx, &subscribe, refuse(ErrorCode::StaleBrokerEpoch));
                 return Subscribed::Answered;
@@ -44,13 +44,13 @@ impl Leader {
         }
         peer.newest = number;
         peer.end_subscription(ctx.now.moment);
-        let in_isr = self.view.isr.contains(&subscribe.follower);
+        let in_isr = self.view.isr.contains(&follower);
         // Records in the bucket are not lost, and a leader that inherits them skips ahead of its followers.
         let covered = subscribe.next_offset.max(tiered_end.unwrap_or_default());
         if in_isr && covered < ctx.log.high_watermark.into() && !peer.lost_data {
             peer.lost_data = true;
             ctx.effects.push(Effect::Raise(Alarm::FollowerLostData {
-                follower: subscribe.follower,
+                follower,
                 next_offset: subscribe.next_offset,
                 high_watermark: ctx.log.high_watermark,
             }));
@@ -69,13 +69,12 @@ impl Leader {
         }
         if let SubscribeAnswer::Refused { .. } = answer {
             ctx.effects.push(Effect::Raise(Alarm::FollowerAheadOfMetadata {
-                follower: subscribe.follower,
+                follower,
                 last_epoch: subscribe.last_epoch,
             }));
         }
         if let SubscribeAnswer::Accepted { .. } = answer {
-            let is_demoted = self.view.demoted.contains(&subscribe.follower);
-            let near_end = in_isr || is_demoted || subscribe.next_offset >= ctx.log.written;
+            let near_end = in_isr || self.view.demoted.contains(&follower) || subscribe.next_offset >= ctx.log.written;
             peer.subscription = Some(Subscription {
                 number: subscribe.subscription,
                 broker_epoch: subscribe.broker_epoch,

@@ -1,7 +1,6 @@
 //! Listeners: bind, accept connections, and stop. This module knows nothing about the kinds of requests.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +10,6 @@ use klamm_broker::closing;
 use klamm_broker::connection_limit::{ConnectionLimit, ConnectionPermit, Exceeded};
 use klamm_broker::data_threads::DataThreads;
 use klamm_broker::grpc::kafka::{ByteStream, KafkaServer, Requester};
-use klamm_os::hang_up::ConnectionName;
 use klamm_security::tls::TlsError;
 use klamm_security::{Certificates, Principal};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -310,12 +308,7 @@ impl Acceptor {
         if let Err(error) = limit_buffers(&stream, self.shared.settings.socket_memory_bytes_max, open) {
             tracing::debug!(%peer, %error, "cannot limit a connection's buffers on this system");
         }
-        let descriptor = stream.as_raw_fd();
-        self.connections.add(ConnectionName {
-            descriptor,
-            local,
-            peer,
-        });
+        self.connections.add(&stream, local, peer);
         metrics.connections.add(1);
         self.tasks
             .spawn_on(self.clone().serve(stream, Ends { local, peer }, permits), runtime);

@@ -1,10 +1,11 @@
-//! Disconnects the clients of a broker whose data threads are blocked, once other brokers have taken over.
+//! Disconnects the clients of a broker whose data threads or link are blocked, once other brokers have taken over.
 //!
-//! A client cannot tell such a broker from a slow one, and would wait for its own timeout of 30 to 60 s. The blocked
+//! A client with a request in flight would wait for its own timeout of 30 to 60 s. The data
 //! threads own the connections, so a task on another thread ends them.
 
 use std::collections::BTreeMap;
-use std::os::fd::RawFd;
+use std::net::SocketAddr;
+use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
 
 use klamm_broker::backend::Backend;
@@ -17,8 +18,10 @@ use parking_lot::Mutex;
 pub(super) struct Connections(Mutex<BTreeMap<RawFd, ConnectionName>>);
 
 impl Connections {
-    pub fn add(&self, name: ConnectionName) {
-        self.0.lock().insert(name.descriptor, name);
+    pub fn add(&self, socket: &impl AsRawFd, local: SocketAddr, peer: SocketAddr) {
+        let descriptor = socket.as_raw_fd();
+        let name = ConnectionName { descriptor, local, peer };
+        self.0.lock().insert(descriptor, name);
     }
 
     /// Runs for as long as the front end serves.
@@ -28,7 +31,7 @@ impl Connections {
             let names = std::mem::take(&mut *self.0.lock());
             let ended = names.into_values().filter(|name| name.hang_up().is_ok()).count();
             if ended > 0 {
-                tracing::info!(ended, "disconnected the clients that wait for the blocked data threads");
+                tracing::info!(ended, "disconnected all clients, so that they move to the new leaders");
             }
         }
     }

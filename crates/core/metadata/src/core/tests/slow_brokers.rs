@@ -116,14 +116,16 @@ fn the_setting_chooses_between_acting_reporting_and_neither() {
 
 #[test]
 fn an_operator_ends_a_demotion_at_once() {
-    let mut shell = cluster();
-    shell.run("request set broker:3 klamm.demoted=replicas");
-    pass(&mut shell, 100, &healthy());
-    assert_eq!(roles(shell.controller.image()), (0, 0));
-    shell.run("request set broker:3 klamm.demoted=-");
-    pass(&mut shell, 2, &healthy());
-    rejoin(&mut shell);
-    assert_eq!(until(&mut shell, &healthy(), |image| roles(image) == (4, 12)), 1);
+    for seconds in [0, 100] {
+        let mut shell = cluster();
+        shell.run("request set broker:3 klamm.demoted=replicas");
+        pass(&mut shell, seconds, &healthy());
+        assert_eq!(roles(shell.controller.image()), (0, 0));
+        shell.run("request set broker:3 klamm.demoted=-");
+        pass(&mut shell, 2, &healthy());
+        rejoin(&mut shell);
+        assert_eq!(until(&mut shell, &healthy(), |image| roles(image) == (4, 12)), 1);
+    }
 }
 
 #[test]
