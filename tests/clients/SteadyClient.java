@@ -68,6 +68,7 @@ public class SteadyClient {
         }
         for (long number = 0; ; number++) {
             var value = Long.toString(number);
+            REPORT.println("sending");
             if (transacts) {
                 producer.beginTransaction();
             }

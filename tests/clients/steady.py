@@ -2,9 +2,10 @@
 
 A client's arguments are ROLE BOOTSTRAP TOPIC NAME PARTITIONS [SETTING...]. The roles are `produce`, `transact`,
 `consume` and `share`, and NAME is the group or the transactional id. A producer sends the next number to each of
-PARTITIONS every INTERVAL_MS, an environment variable. The client prints `record PARTITION NUMBER` for each acknowledged
-number or consumed offset, `revoked` when it loses partitions, and `error TEXT`. If the variable VISITED names a topic,
-a group consumer first connects to the leaders of that topic. The cluster may be Klamm's or Kafka's.
+PARTITIONS every INTERVAL_MS, an environment variable. The client prints `sending` before each number, `record PARTITION
+NUMBER` for each acknowledged number or consumed offset, `revoked` when it loses partitions, and `error TEXT`. If the
+variable VISITED names a topic, a group consumer first connects to the leaders of that topic. The cluster may be Klamm's
+or Kafka's.
 """
 
 import contextlib
@@ -25,7 +26,7 @@ from harness import host_and_port, until
 
 HERE = Path(__file__).resolve().parent
 BROKERS = (1, 2, 3)
-FEED, ASIDE = "feed", "aside"
+FEED, ASIDE, LOAD = "feed", "aside", "load"
 FIND_COORDINATOR = 10
 
 
@@ -49,6 +50,7 @@ class Running:
         self.client, self.topic, self.partitions, self.log = client, topic, partitions, log
         self.numbers: dict[int, list[int]] = defaultdict(list)
         self.times: dict[int, list[float]] = defaultdict(list)
+        self.sent_at: list[float] = []
         self.troubles: list[str] = []
         with log.open("w") as errors:
             self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, text=True)
@@ -61,6 +63,8 @@ class Running:
             if kind == "record":
                 self.numbers[int(words[0])].append(int(words[1]))
                 self.times[int(words[0])].append(time.monotonic())
+            elif kind == "sending":
+                self.sent_at.append(time.monotonic())
             else:
                 self.troubles.append(line.strip())
 
@@ -72,6 +76,12 @@ class Running:
         """The longest time without a record in any one partition."""
         moments = ([begin, *(at for at in self.times[one] if begin < at < end), end] for one in self.partitions)
         return max(later - earlier for times in moments for earlier, later in itertools.pairwise(times))
+
+    def latencies(self, begin: float, end: float) -> list[float]:
+        """The latencies of the records sent in this period, in order of size. A pending record counts with its age."""
+        now, numbers = time.monotonic(), [number for number, at in enumerate(self.sent_at[:]) if begin <= at < end]
+        answers = [dict(zip(self.numbers[one][:], self.times[one][:], strict=False)) for one in self.partitions]
+        return sorted(times.get(number, now) - self.sent_at[number] for times in answers for number in numbers)
 
     def stop(self) -> None:
         self.process.kill()
@@ -101,13 +111,17 @@ class Scene(contextlib.ExitStack):
         subprocess.run(create, executable=self.klamm, check=True, stdout=subprocess.DEVNULL)
         return dict(enumerate(leaders))
 
-    def _feed(self, topic: str, partitions: Sequence[int]) -> None:
+    def start_load(self, record_bytes: int) -> None:
+        """Fills the links between the brokers with larger records."""
+        self._feed(LOAD, list(self._create(LOAD)), record_bytes)
+
+    def _feed(self, topic: str, partitions: Sequence[int], record_bytes: int = 1) -> None:
         for partition in partitions:
             command = [self.klamm, "-b", self.bootstrap, "--timeout=300", "produce", topic, f"--partition={partition}"]
             feeder = subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, bufsize=0)
             self.enter_context(feeder)
             self.callback(feeder.kill)
-            threading.Thread(target=feed, args=(feeder, self.interval_ms), daemon=True).start()
+            threading.Thread(target=feed, args=(feeder, self.interval_ms, record_bytes), daemon=True).start()
 
     def start(self, client: Client, coordinator: int, avoided: int | None = None) -> None:
         """The client uses one partition on each broker, except on `avoided`."""
@@ -166,10 +180,10 @@ class Scene(contextlib.ExitStack):
         return answer[0]
 
 
-def feed(feeder: subprocess.Popen[bytes], interval_ms: int) -> None:
+def feed(feeder: subprocess.Popen[bytes], interval_ms: int, record_bytes: int) -> None:
     with contextlib.suppress(OSError, ValueError):
         while feeder.stdin:
-            feeder.stdin.write(b"x\n")
+            feeder.stdin.write(b"x" * record_bytes + b"\n")
             time.sleep(interval_ms / 1000)
 
 

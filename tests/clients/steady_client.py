@@ -19,6 +19,12 @@ def report(*words):
     os.write(1, f"{' '.join(map(str, words))}\n".encode())
 
 
+def numbers():
+    for number in itertools.count():
+        report("sending")
+        yield number
+
+
 def python_settings():
     return {"bootstrap_servers": BOOTSTRAP.split(","), **{name: json.loads(text) for name, text in SETTINGS.items()}}
 
@@ -36,7 +42,7 @@ def librdkafka_producer():
     producer = Producer({"bootstrap.servers": BOOTSTRAP, **own, **SETTINGS})
     if ROLE == "transact":
         producer.init_transactions()
-    for number in itertools.count():
+    for number in numbers():
         if ROLE == "transact":
             producer.begin_transaction()
         for partition in PARTITIONS:
@@ -45,8 +51,9 @@ def librdkafka_producer():
             producer.commit_transaction()
             for partition in PARTITIONS:
                 report("record", partition, number)
-        time.sleep(INTERVAL_SECONDS)
-        producer.poll(0)
+        due = time.monotonic() + INTERVAL_SECONDS
+        while (rest := due - time.monotonic()) > 0:
+            producer.poll(max(rest, 0.001))
 
 
 def librdkafka_consumer():
@@ -73,7 +80,7 @@ def kafka_python_producer():
     from kafka import KafkaProducer
 
     producer = KafkaProducer(**python_settings())
-    for number in itertools.count():
+    for number in numbers():
         for partition in PARTITIONS:
             sent = producer.send(TOPIC, b"%d" % number, partition=partition)
             sent.add_callback(lambda stored, number=number: report("record", stored.partition, number))
@@ -111,7 +118,7 @@ async def aiokafka_producer():
             report("record", sent.result().partition, number)
 
     async with AIOKafkaProducer(**python_settings()) as producer:
-        for number in itertools.count():
+        for number in numbers():
             for partition in PARTITIONS:
                 sent = await producer.send(TOPIC, b"%d" % number, partition=partition)
                 sent.add_done_callback(lambda sent, number=number: delivered(sent, number))

@@ -12,6 +12,7 @@ SCRIPT = "scripts/write-figures"
 RESULTS = "crates/testing/faults/results.tsv"
 ENVIRONMENTS = "crates/testing/faults/environments.tsv"
 PAUSES = "tests/clients/pauses.tsv"
+LATENCIES = "tests/clients/latencies.tsv"
 PERFORMANCE = "docs/reference/performance.md"
 RECORD = "docs/reference/failure-record.md"
 
@@ -20,7 +21,7 @@ class Figures(unittest.TestCase):
     def setUp(self):
         self.root = Path(tempfile.mkdtemp())
         self.addCleanup(shutil.rmtree, self.root)
-        for name in (SCRIPT, RESULTS, ENVIRONMENTS, PAUSES, PERFORMANCE, RECORD, "README.md"):
+        for name in (SCRIPT, RESULTS, ENVIRONMENTS, PAUSES, LATENCIES, PERFORMANCE, RECORD, "README.md"):
             (self.root / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, self.root / name)
 

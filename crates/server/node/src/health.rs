@@ -222,12 +222,8 @@ pub(super) fn replicas(image: &Image, me: NodeId) -> Replicas {
         if state.leader.is_none() || topic.is_deleted() {
             continue;
         }
-        for &replica in state.original().iter().filter(|replica| !state.isr.contains(replica)) {
-            if image.is_replica_demoted(state, replica)
-                && image.demotion(replica).is_some_and(|mark| !mark.is_behind)
-                && image.is_left_out(state, image.effective_min_isr(topic, state), replica)
-                && image.may_replica_lead(state, replica)
-            {
+        for &replica in state.original() {
+            if image.has_caught_up(topic, state, replica) {
                 continue;
             }
             behind.insert(replica);

@@ -64,6 +64,7 @@ func produce(client *kgo.Client, topic string, partitions []string, transacts bo
 	interval, err := time.ParseDuration(os.Getenv("INTERVAL_MS") + "ms")
 	must(err)
 	for number := 0; ; number++ {
+		fmt.Println("sending")
 		if transacts {
 			must(client.BeginTransaction())
 		}

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use klamm_metadata_records::metadata::{BrokerStep, Demotion, DemotionScope};
 use klamm_types::NodeId;
 
-use super::{BrokerState, Image, PartitionState};
+use super::{BrokerState, Image, PartitionState, Topic};
 
 /// Whatever the topic's minimum, a demotion leaves each new record with this many copies.
 const MEMBERS_MIN: usize = 2;
@@ -67,6 +67,14 @@ impl Image {
             && members.clone().count() >= needed
             && (!state.target().contains(&broker) || arriving.count() >= needed)
             && (mark.manual() == DemotionScope::Replicas || members.any(|other| !mark.distant.contains(&other.0)))
+    }
+
+    /// Whether the replica is in sync, or follows closely and only a demotion keeps it out of the ISR.
+    pub fn has_caught_up(&self, topic: &Topic, state: &PartitionState, broker: NodeId) -> bool {
+        state.isr.contains(&broker)
+            || (self.demotion(broker).is_some_and(|mark| !mark.is_behind)
+                && self.is_left_out(state, self.effective_min_isr(topic, state), broker)
+                && self.may_replica_lead(state, broker))
     }
 
     /// Applies [`Image::is_left_out`] to a new state.

@@ -194,10 +194,12 @@ pub(super) fn stage(image: &Image, planned: &PlanMove) -> Stage {
     };
     let directory = image.broker(broker).and_then(|broker| broker.directory(to));
     let target = image.directory_target(key, broker);
+    let topic = image.topic(key.topic);
+    let has_caught_up = topic.is_some_and(|topic| image.has_caught_up(topic, state, broker));
     match state.directory_of(broker) {
         _ if directory.is_none_or(|directory| directory.offline) => Stage::Void,
         None => Stage::Void,
-        Some(current) if current == to && state.isr.contains(&broker) => Stage::Done,
+        Some(current) if current == to && has_caught_up => Stage::Done,
         Some(current) if current == to || target.is_some_and(|target| target.directory == to) => Stage::Copying,
         Some(_) => Stage::Idle,
     }

@@ -20,7 +20,11 @@ pub(super) struct Connections(Mutex<BTreeMap<RawFd, ConnectionName>>);
 impl Connections {
     pub fn add(&self, socket: &impl AsRawFd, local: SocketAddr, peer: SocketAddr) {
         let descriptor = socket.as_raw_fd();
-        let name = ConnectionName { descriptor, local, peer };
+        let name = ConnectionName {
+            descriptor,
+            local,
+            peer,
+        };
         self.0.lock().insert(descriptor, name);
     }
 

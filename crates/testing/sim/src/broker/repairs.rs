@@ -38,9 +38,12 @@ impl World {
 
     fn counts_again(&self, here: &Here<'_>) -> bool {
         let state = self.controller.state(here.partition);
-        let is_in_sync = state.is_some_and(|state| state.isr.contains(&self.brokers[here.broker].node));
+        let node = self.brokers[here.broker].node;
+        // After the last fault, a demoted replica may stay outside the ISR for good.
+        let is_excused = self.healed_at.is_some() && self.controller.image().is_demoted(node);
+        let is_in_sync = state.is_some_and(|state| state.isr.contains(&node));
         let (replica, log) = (&here.own.replica, &here.own.log);
-        is_in_sync && !(log.needs_repair() || replica.is_damaged() || replica.awaits_repair())
+        (is_in_sync || is_excused) && !(log.needs_repair() || replica.is_damaged() || replica.awaits_repair())
     }
 }
 
