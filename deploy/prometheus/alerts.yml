@@ -54,16 +54,58 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Under-replicated partitions: {{ $value }}"
-          description: A broker is down or lagging. No data is lost, but one more failure may stop writes.
-          action: Look for node, fencing and disk alerts. A restarted broker needs time to catch up.
+          description: A broker is down, lagging or demoted. No data is lost, but one more failure may stop writes.
+          action: Run klamm doctor, which names the broker. A restarted broker needs time to catch up, and a demoted one stays out of sync until its demotion ends.
       - alert: KlammBrokerFenced
         expr: klamm_broker_fenced == 1
         for: 30s
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is fenced"
-          description: The broker is running, but its heartbeats do not reach the controller in time. It leads no partitions.
+          description: The broker is running, but its heartbeats do not reach the controller in time, or a hung disk blocks it. It leads no partitions.
           action: Run klamm cluster why. Check the network to the controllers, and whether the process was paused or starved of CPU.
+      # Every broker reports the slow one. The range bridges the moments in which a demoted broker looks healthy.
+      - alert: KlammBrokerSlow
+        expr: max by (broker) (max_over_time(klamm_cluster_slow_broker[2m])) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "Broker {{ $labels.broker }} is much slower than the others"
+          description: >-
+            Unless the broker is demoted, it delays every write.
+            {{- range query "count by (instance) (klamm_broker_latency_seconds)" | sortByLabel "instance" }}
+            {{ .Labels.instance }} has
+            {{- range $place, $one := printf "klamm_broker_latency_seconds{instance=%q}" .Labels.instance | query | sortByLabel "kind" }}
+            {{- if $place }},{{ end }} {{ $one.Labels.kind }} {{ $one.Value | humanizeDuration }}{{ end }}.{{ end }}
+          action: Run klamm doctor for the symptom, and repair the broker's disk, CPU limit or link. Demote the broker if the controller has not.
+          runbook: docs/guide/runbooks.md#a-slow-broker
+      - alert: KlammBrokerDemoted
+        expr: max by (broker) (klamm_cluster_demoted_broker) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Broker {{ $labels.broker }} has been demoted for 30 minutes"
+          description: The other brokers carry its load. If it has left its ISRs, new records have one copy fewer.
+          action: Run klamm doctor for the reason. Repair or replace the broker, and end a manual demotion with klamm cluster undemote.
+          runbook: docs/guide/runbooks.md#a-slow-broker
+      - alert: KlammDemotedBrokerBehind
+        expr: max by (broker) (klamm_cluster_demoted_broker_behind) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The demoted broker {{ $labels.broker }} is behind"
+          description: After one more failure, writes would pause until this broker has caught up.
+          action: Stop no other broker. Start, repair or replace this one.
+          runbook: docs/guide/runbooks.md#a-slow-broker
+      # The histogram includes requests with acks=0 and acks=1, which are fast and can hide a few slow ones with acks=all.
+      - alert: KlammProduceSlow
+        expr: histogram_quantile(0.99, sum by (le) (rate(klamm_kafka_request_seconds_bucket{api="Produce"}[5m]))) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The p99 of produce requests is {{ $value | humanizeDuration }}"
+          description: A broker is slow, a demoted broker cannot keep up, or the cluster is overloaded.
+          action: Run klamm doctor to compare the brokers' latencies. If it names no broker, look for overload or a hot partition with klamm top.
+          runbook: docs/guide/runbooks.md#a-slow-broker
       - alert: KlammNoActiveController
         expr: sum(klamm_quorum_active_controller) < 1
         for: 10s
@@ -188,7 +230,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Flushes on {{ $labels.instance }} take {{ $value | humanizeDuration }}"
-          description: Every acknowledgement waits for a flush on each in-sync replica.
+          description: Every acknowledgement waits for a flush on each in-sync replica, so writes are slow unless the broker is demoted.
           action: If the problem continues, replace the disk.
           runbook: docs/guide/disks.md#when-a-disk-fails
       - alert: KlammDiskSaturated

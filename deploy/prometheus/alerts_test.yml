@@ -132,8 +132,8 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "Under-replicated partitions: 4"
-              description: A broker is down or lagging. No data is lost, but one more failure may stop writes.
-              action: Look for node, fencing and disk alerts. A restarted broker needs time to catch up.
+              description: A broker is down, lagging or demoted. No data is lost, but one more failure may stop writes.
+              action: Run klamm doctor, which names the broker. A restarted broker needs time to catch up, and a demoted one stays out of sync until its demotion ends.
   - name: a process without a session
     interval: 5s
     input_series:
@@ -146,8 +146,76 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: a is fenced
-              description: The broker is running, but its heartbeats do not reach the controller in time. It leads no partitions.
+              description: The broker is running, but its heartbeats do not reach the controller in time, or a hung disk blocks it. It leads no partitions.
               action: Run klamm cluster why. Check the network to the controllers, and whether the process was paused or starved of CPU.
+  - name: a slow broker raises one alert, with every broker's figures
+    interval: 5s
+    input_series:
+      - {series: 'klamm_cluster_slow_broker{instance="a", broker="3", symptom="disk"}', values: '_x6 1x6 stale'}
+      - {series: 'klamm_cluster_slow_broker{instance="c", broker="3", symptom="disk"}', values: '_x6 1x6 stale'}
+      - {series: 'klamm_broker_latency_seconds{instance="a", kind="sync"}', values: '0.002x60'}
+      - {series: 'klamm_broker_latency_seconds{instance="c", kind="sync"}', values: '0.6x60'}
+      - {series: 'klamm_broker_latency_seconds{instance="c", kind="follower"}', values: '0.9x60'}
+    alert_rule_test:
+      - {eval_time: 20s, alertname: KlammBrokerSlow}
+      - eval_time: 90s
+        alertname: KlammBrokerSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, broker: "3"}
+            exp_annotations:
+              summary: Broker 3 is much slower than the others
+              description: Unless the broker is demoted, it delays every write. a has sync 2ms. c has follower 900ms, sync 600ms.
+              action: Run klamm doctor for the symptom, and repair the broker's disk, CPU limit or link. Demote the broker if the controller has not.
+              runbook: docs/guide/runbooks.md#a-slow-broker
+      - {eval_time: 4m, alertname: KlammBrokerSlow}
+  - name: a demotion that lasts, of a broker that falls behind
+    interval: 1m
+    input_series:
+      - {series: 'klamm_cluster_demoted_broker{instance="a", broker="3", scope="replicas", by="controller"}', values: '1x35'}
+      - {series: 'klamm_cluster_demoted_broker{instance="b", broker="3", scope="replicas", by="controller"}', values: '1x35'}
+      - {series: 'klamm_cluster_demoted_broker_behind{instance="a", broker="3"}', values: '_x10 1x10'}
+      - {series: 'klamm_cluster_demoted_broker_behind{instance="b", broker="3"}', values: '_x10 1x10'}
+    alert_rule_test:
+      - {eval_time: 11m, alertname: KlammDemotedBrokerBehind}
+      - eval_time: 15m
+        alertname: KlammDemotedBrokerBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, broker: "3"}
+            exp_annotations:
+              summary: The demoted broker 3 is behind
+              description: After one more failure, writes would pause until this broker has caught up.
+              action: Stop no other broker. Start, repair or replace this one.
+              runbook: docs/guide/runbooks.md#a-slow-broker
+      - {eval_time: 25m, alertname: KlammBrokerDemoted}
+      - eval_time: 31m
+        alertname: KlammBrokerDemoted
+        exp_alerts:
+          - exp_labels: {severity: warning, broker: "3"}
+            exp_annotations:
+              summary: Broker 3 has been demoted for 30 minutes
+              description: The other brokers carry its load. If it has left its ISRs, new records have one copy fewer.
+              action: Run klamm doctor for the reason. Repair or replace the broker, and end a manual demotion with klamm cluster undemote.
+              runbook: docs/guide/runbooks.md#a-slow-broker
+  - name: slow produce requests count, waiting fetches do not
+    interval: 1m
+    input_series:
+      - {series: 'klamm_kafka_request_seconds_bucket{instance="a", api="Produce", le="0.5"}', values: '0+100x15 1500x20'}
+      - {series: 'klamm_kafka_request_seconds_bucket{instance="a", api="Produce", le="1"}', values: '0+100x36'}
+      - {series: 'klamm_kafka_request_seconds_bucket{instance="a", api="Produce", le="+Inf"}', values: '0+100x36'}
+      - {series: 'klamm_kafka_request_seconds_bucket{instance="a", api="Fetch", le="0.5"}', values: '0x36'}
+      - {series: 'klamm_kafka_request_seconds_bucket{instance="a", api="Fetch", le="1"}', values: '0+100x36'}
+      - {series: 'klamm_kafka_request_seconds_bucket{instance="a", api="Fetch", le="+Inf"}', values: '0+100x36'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: KlammProduceSlow}
+      - eval_time: 30m
+        alertname: KlammProduceSlow
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: The p99 of produce requests is 995ms
+              description: A broker is slow, a demoted broker cannot keep up, or the cluster is overloaded.
+              action: Run klamm doctor to compare the brokers' latencies. If it names no broker, look for overload or a hot partition with klamm top.
+              runbook: docs/guide/runbooks.md#a-slow-broker
   - name: a node that is cut off from the quorum
     interval: 5s
     input_series:
@@ -207,7 +275,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: Flushes on a take 990ms
-              description: Every acknowledgement waits for a flush on each in-sync replica.
+              description: Every acknowledgement waits for a flush on each in-sync replica, so writes are slow unless the broker is demoted.
               action: If the problem continues, replace the disk.
               runbook: docs/guide/disks.md#when-a-disk-fails
   - name: lasting saturation counts, a burst does not

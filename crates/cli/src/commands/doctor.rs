@@ -6,10 +6,12 @@
 mod binaries;
 mod clocks;
 mod latencies;
+mod quorum;
 mod scrub;
 mod storage;
 mod writes;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -123,7 +125,7 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         findings.extend(storage::check_owners(&admin).await);
     }
     findings.extend(clocks::check(&admin, &responsive).await);
-    findings.push(check_controller(&admin).await);
+    findings.extend(quorum::check(&admin, &cluster.brokers).await);
     findings.push(check_partitions(&admin).await);
     findings.extend(writes::check(&admin).await);
     match admin.find_problems().await {
@@ -285,27 +287,6 @@ fn is_timeout(error: &RequestError) -> bool {
     }
 }
 
-async fn check_controller(admin: &Admin) -> Finding {
-    match admin.describe_quorum().await {
-        Ok(quorum) => match quorum.leader {
-            Some(leader) => Finding::good(
-                "quorum",
-                format!("{}, led by node {leader}", counted(quorum.voters.len(), "voter")),
-            ),
-            None => {
-                let advice = "metadata changes need a majority of controllers; clients can still produce and consume";
-                Finding::wrong(Level::Bad, "quorum", "no active controller", advice)
-            }
-        },
-        Err(error) => Finding::wrong(
-            Level::Warning,
-            "quorum",
-            format!("cannot be described: {error}"),
-            "try again",
-        ),
-    }
-}
-
 async fn check_partitions(admin: &Admin) -> Finding {
     let topics = match admin.describe_all_topics().await {
         Ok(topics) => topics,
@@ -313,24 +294,33 @@ async fn check_partitions(admin: &Admin) -> Finding {
     };
     let moves = Moves::fetch(admin).await.unwrap_or_default();
     let (mut partitions, mut leaderless, mut short) = (0, 0, 0);
+    let mut lagging = BTreeSet::new();
     for topic in topics {
         for partition in topic.partitions {
             partitions += 1;
             leaderless += usize::from(partition.leader.is_none());
-            short += usize::from(moves.is_under_replicated(&topic.name, &partition));
+            if moves.is_under_replicated(&topic.name, &partition) {
+                short += 1;
+                let replicas = partition.replicas.iter().copied();
+                lagging.extend(replicas.filter(|replica| !partition.isr.contains(replica)));
+            }
         }
     }
     let text = format!(
         "{}, {leaderless} without a leader, {short} under-replicated",
         counted(partitions, "partition")
     );
+    let lagging: Vec<String> = lagging.iter().map(|broker| format!("broker {broker}")).collect();
     match (leaderless, short) {
         (0, 0) => Finding::good("partitions", text),
         (0, _) => Finding::wrong(
             Level::Warning,
             "partitions",
             text,
-            "a replica is down, stopped or lagging; see `klamm cluster describe` and `klamm topic why`",
+            format!(
+                "replicas on {} are out of sync; see `klamm cluster describe` and `klamm topic why`",
+                lagging.join(", ")
+            ),
         ),
         _ => Finding::wrong(
             Level::Bad,

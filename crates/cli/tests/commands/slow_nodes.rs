@@ -65,6 +65,13 @@ fn a_slow_node_is_demoted_and_named() {
     let named: Vec<&str> = report.lines().filter(|line| line.contains(" is slow: ")).collect();
     let culprit = "BAD   broker 3: it is slow: its syncs take ";
     assert!(named.len() == 1 && named[0].starts_with(culprit), "{report}");
+    let top = dev
+        .klamm(&["top", "--once", "--interval", "200ms", "--in", place])
+        .good();
+    assert!(
+        top.contains("\nbroker 3 is slow: ") && top.contains("  3  slow "),
+        "{top}"
+    );
     let why = klamm(&["topic", "why", "orders", "--in", place]).good();
     assert!(why.contains("broker 3 is much slower than the other brokers"), "{why}");
     let metrics = samples(&dev.console);

@@ -1,12 +1,13 @@
-//! The cluster: its brokers with their disks, the controller quorum, and how many partitions are in order.
+//! The cluster: its brokers with their disks and latencies, the controller quorum, and how many partitions are in order.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use axum::extract::Path;
 use axum::routing::get;
 use axum::{Extension, Json, Router};
 use futures_util::future::join_all;
-use klamm_client::admin::{Admin, ClusterBroker, Disk, QuorumDescription, TopicDescription};
+use klamm_client::admin::{Admin, BrokerHealth, ClusterBroker, Disk, QuorumDescription, TopicDescription};
 use klamm_client::{Client, NodeId};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -68,10 +69,11 @@ async fn cluster(Extension(client): Extension<Client>, asked: Asked) -> Result<J
         return liveness(&client).await.map(Json);
     }
     let admin = client.admin();
-    let (cluster, topics, quorum) = tokio::join!(
+    let (cluster, topics, quorum, health) = tokio::join!(
         admin.describe_cluster(),
         admin.describe_all_topics(),
         timeout(BROKER_TIMEOUT, admin.describe_quorum()),
+        health(&admin),
     );
     let (cluster, topics) = (cluster?, topics?);
     let moving = Moving::among(&admin, &topics).await;
@@ -87,12 +89,33 @@ async fn cluster(Extension(client): Extension<Client>, asked: Asked) -> Result<J
         "id": cluster.cluster_id,
         "controller": controller.map(|node| node.0),
         "brokers": brokers.collect::<Vec<_>>(),
+        "health": health.iter().map(health_row).collect::<Vec<_>>(),
         "quorum": quorum.as_ref().map(quorum_row),
         "topics": topics.len(),
         "partitions": partitions().count(),
         "offline": partitions().filter(|partition| is_offline(partition)).count(),
         "outOfSync": topics.iter().map(|topic| moving.under_replicated(topic)).sum::<usize>(),
     })))
+}
+
+/// Empty if no broker answers, or not to this user.
+pub async fn health(admin: &Admin) -> Vec<BrokerHealth> {
+    let health = timeout(BROKER_TIMEOUT, admin.describe_broker_health()).await;
+    health.ok().and_then(Result::ok).unwrap_or_default()
+}
+
+fn health_row(health: &BrokerHealth) -> Value {
+    let ms = |figure: Option<Duration>| figure.map(|figure| figure.as_micros() as f64 / 1000.0);
+    json!({
+        "id": health.broker.0,
+        "isSlow": health.is_slow,
+        "isDemoted": health.demotion().is_some(),
+        "isBehind": health.is_behind,
+        "syncMs": ms(health.sync),
+        "pauseMs": ms(health.pause),
+        "asFollowerMs": ms(health.as_follower),
+        "asLeaderMs": ms(health.as_leader),
+    })
 }
 
 /// `None` if the broker does not answer, or not to this user.

@@ -98,7 +98,7 @@ impl Cluster {
         self.own()?.http(node)
     }
 
-    fn own(&self) -> anyhow::Result<&Fleet> {
+    pub(crate) fn own(&self) -> anyhow::Result<&Fleet> {
         match self {
             Cluster::Own(fleet) => Ok(fleet),
             Cluster::Foreign(_) => bail!("this fault works only on nodes that klamm-faults has started"),

@@ -101,6 +101,8 @@ pub enum LinkFault {
     GrpcPortBlocked,
     /// 30 % loss, 200 to 300 ms of latency, and packets reordered, duplicated and corrupted.
     Storm,
+    /// 10 % loss.
+    Lossy,
     /// Limited to 1 Mbit/s.
     Narrow,
     /// Limited to 4 Mbit/s.
@@ -154,6 +156,9 @@ pub enum Step {
     Pause,
     /// Sends SIGCONT to the victims.
     Resume,
+    /// Freezes the victims for 0.8 of each second, until `StopStarving`.
+    Starve,
+    StopStarving,
     /// Starts the victims, and waits until they are ready.
     Start,
     /// Damages the files of the victims, which must not be running.
@@ -189,7 +194,7 @@ pub enum Step {
     WritesBack,
     /// Waits until no victim is in sync.
     OutOfSync,
-    /// Waits until all replicas are in sync.
+    /// Ends automatic demotions, and waits until all replicas are in sync.
     InSync,
     /// Waits this long, for a state to last or a timeout to pass.
     Wait(Duration),
@@ -201,6 +206,8 @@ pub enum Step {
     Each(&'static [Step]),
     /// Runs the steps for all brokers that are not victims.
     Others(&'static [Step]),
+    /// Runs the steps for one broker that is neither a victim nor the active controller.
+    Another(&'static [Step]),
     /// Sends SIGSTOP, or SIGCONT, to the client that runs in its own process.
     PauseClient,
     ResumeClient,
@@ -220,6 +227,8 @@ pub enum Step {
     Flood(i32),
     /// Waits until the controllers have fenced the victims.
     Fenced,
+    /// Waits until the controller has demoted the victim, and `klamm doctor` says so.
+    Demoted,
     /// Waits until the victim takes a record in a topic of which it has the only replica. The first such step creates
     /// the topic.
     TakesRecord(Duration),
@@ -244,6 +253,15 @@ pub enum Step {
     KillConsumer,
     /// Delays EndTxn requests into their producers' next transactions.
     DelayEndTxn(TransactionVersion),
+}
+
+/// All steps, including nested ones; repeated steps appear once.
+pub fn flat(steps: &[Step]) -> Vec<Step> {
+    let inner = |step: &Step| match step {
+        Step::Each(inner) | Step::Others(inner) | Step::Another(inner) | Step::Times(_, inner) => flat(inner),
+        step => vec![*step],
+    };
+    steps.iter().flat_map(inner).collect()
 }
 
 /// The protocol of the transactional producers, as Kafka's feature `transaction.version` numbers it.
@@ -390,7 +408,11 @@ impl Fault {
         if self.steps.iter().all(is_harmless) {
             return brokers.to_vec();
         }
-        if self.steps.iter().any(|step| matches!(step, Step::Others(_))) {
+        if self
+            .steps
+            .iter()
+            .any(|step| matches!(step, Step::Others(_) | Step::Another(_)))
+        {
             return Vec::new();
         }
         brokers
@@ -398,6 +420,10 @@ impl Fault {
             .copied()
             .filter(|broker| !victims.contains(broker))
             .collect()
+    }
+
+    pub fn demotes(&self) -> bool {
+        self.steps.contains(&Step::Demoted)
     }
 
     pub fn changes_voters(&self) -> bool {

@@ -315,14 +315,15 @@ impl Fleet {
     /// Sends a signal to running processes.
     pub fn signal(&self, ids: &[i32], signal: Signal) -> anyhow::Result<()> {
         for &id in ids {
-            let child = self.process(id)?.child.as_ref();
-            let pid = child
-                .and_then(Child::id)
-                .and_then(|pid| Pid::from_raw(pid.cast_signed()));
-            let pid = pid.with_context(|| format!("node {id} is not running"))?;
-            kill_process(pid, signal).with_context(|| format!("signalling node {id}"))?;
+            kill_process(self.pid(id)?, signal).with_context(|| format!("signalling node {id}"))?;
         }
         Ok(())
+    }
+
+    pub(crate) fn pid(&self, id: i32) -> anyhow::Result<Pid> {
+        let pid = self.process(id)?.child.as_ref().and_then(Child::id);
+        let pid = pid.and_then(|pid| Pid::from_raw(pid.cast_signed()));
+        pid.with_context(|| format!("node {id} is not running"))
     }
 
     async fn end(&mut self, ids: &[i32], signal: Signal) -> anyhow::Result<()> {
@@ -351,10 +352,14 @@ impl Fleet {
 
     /// `HOST:PORT,…` of all brokers, for clients.
     pub fn bootstrap(&self) -> String {
+        self.bootstrap_without(None)
+    }
+
+    pub(crate) fn bootstrap_without(&self, node: Option<i32>) -> String {
         let brokers = self
             .processes
             .values()
-            .filter(|one| one.member.roles != Roles::Controller);
+            .filter(|one| one.member.roles != Roles::Controller && Some(one.member.id) != node);
         brokers.map(|one| one.kafka.to_string()).collect::<Vec<_>>().join(",")
     }
 

@@ -11,7 +11,8 @@ use klamm_client::{Client, ClientConfig};
 use klamm_verify::{Load, OnTruncation, Run, Verdict};
 
 use crate::ask::Asker;
-use crate::fault::{FOURTH_BROKER, Fault, Loss, Shape, Target};
+use crate::diagnosis::may_demote;
+use crate::fault::{FOURTH_BROKER, Fault, Loss, Shape, Step, Target};
 use crate::ledger::Ledger;
 use crate::loss::allowed;
 use crate::record::{Counts, Seen, ms};
@@ -37,8 +38,25 @@ const TIMELINE_STEP: Duration = Duration::from_millis(100);
 /// A step failed, or something did not happen in time: writes resuming, replicas getting back in sync, a request taking
 /// effect. The cluster may then be in any state.
 pub async fn run(fault: &Fault, testbed: &mut Testbed, round: usize) -> anyhow::Result<Seen> {
-    let outcome = inject_and_check(fault, testbed, round).await;
+    let outcome = async {
+        let earlier = demotions(testbed).await?;
+        let seen = inject_and_check(fault, testbed, round).await?;
+        for (_, broker, text) in demotions(testbed).await?.difference(&earlier) {
+            let is_justified = seen.victims == [*broker] && may_demote(fault, round);
+            ensure!(is_justified, "the fault is no reason for this demotion: {text}");
+        }
+        Ok(seen)
+    };
+    let outcome = outcome.await;
     outcome.map_err(|error| testbed.cluster.explain(error))
+}
+
+/// Empty for other systems, and for a cluster that was already running.
+async fn demotions(testbed: &Testbed) -> anyhow::Result<BTreeSet<(u64, i32, String)>> {
+    if !testbed.runs_own_klamm() {
+        return Ok(BTreeSet::new());
+    }
+    why::demotions(&testbed.cluster.http(1)?).await
 }
 
 async fn inject_and_check(fault: &Fault, testbed: &mut Testbed, round: usize) -> anyhow::Result<Seen> {
@@ -46,7 +64,9 @@ async fn inject_and_check(fault: &Fault, testbed: &mut Testbed, round: usize) ->
     let mut load = load(fault, testbed, &topic);
     let cast = cast(&load, fault.shape).await?;
     let controller = cast.controller;
-    let Plan { victims, assignments } = plan(fault.target, &cast, load.partitions, round);
+    // The controller blames nobody if several brokers have been sick lately.
+    let turn = if fault.demotes() { 0 } else { round };
+    let Plan { victims, assignments } = plan(fault.target, &cast, load.partitions, turn);
     load.assignments = assignments;
     let ledger = Arc::new(Ledger::new(load.partitions, fault.with_group));
     let mut run = Run::start(load, ledger.clone()).await.context("starting the load")?;
@@ -78,11 +98,9 @@ async fn inject_and_check(fault: &Fault, testbed: &mut Testbed, round: usize) ->
     let unlike = |lost| anyhow!("the fault accounts for {missing} missing records, but {lost} were lost");
     verdict.forgive(missing).map_err(unlike)?;
     let mut figures = workloads.finish(&mut verdict).await?;
-    let oldest = done
-        .causes
-        .oldest(&partitions)
-        .map(|age| ("oldest missing s".to_owned(), vec![age.as_secs_f64()]));
-    figures.extend(oldest);
+    let oldest = done.causes.oldest(&partitions);
+    figures.extend(oldest.map(|age| ("oldest missing s".to_owned(), vec![age.as_secs_f64()])));
+    figures.extend(second_gap(fault, &ledger, &done, run.load()));
     figures.append(&mut done.figures);
     if let Some((times, percent)) = done.catch_up {
         admin.delete_and_purge_topic(&catch_up::name(&topic)).await?;
@@ -108,6 +126,14 @@ async fn inject_and_check(fault: &Fault, testbed: &mut Testbed, round: usize) ->
         timeline,
         examples: verdict.examples.iter().map(ToString::to_string).collect(),
     })
+}
+
+/// The longest write gap of any partition after a second node was hit.
+fn second_gap(fault: &Fault, ledger: &Ledger, done: &Done, load: &Load) -> Option<(String, Vec<f64>)> {
+    let hits_another = fault.steps.iter().any(|step| matches!(step, Step::Another(_)));
+    let at = done.last_blow().filter(|_| hits_another)?;
+    let gaps = (0..load.partitions).filter_map(|partition| ledger.gaps(partition, at, Duration::MAX).write);
+    Some(("write gap after the second fault ms".to_owned(), vec![ms(gaps.max()?)]))
 }
 
 /// Waits for the acknowledgements that each partition needs before the fault.

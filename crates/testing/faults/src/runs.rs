@@ -255,6 +255,7 @@ fn check(environment: &Environment, network: &Result<(), String>) -> anyhow::Res
 /// What a fault needs but this machine or cluster doesn't offer.
 fn missing(fault: &Fault, args: &RunArgs, program: &Program, network: &Result<(), String>) -> Option<String> {
     let needs_own_nodes = fault.shape != Shape::Combined || fault.need != Need::Processes || !fault.is_of_signals();
+    let needs_own_nodes = needs_own_nodes || fault.demotes();
     let is_root = rustix::process::geteuid().is_root();
     let reason = match (fault.need, network) {
         _ if args.signal_with.is_some() && needs_own_nodes => "needs nodes that klamm-faults starts",
@@ -262,6 +263,7 @@ fn missing(fault: &Fault, args: &RunArgs, program: &Program, network: &Result<()
         _ if args.peer.is_some() && fault.steps.contains(&Step::LeadersMoved) => {
             "the peer does not move leaders off a full disk"
         }
+        _ if args.peer.is_some() && fault.demotes() => "the peer does not demote slow nodes",
         _ if args.peer.is_some() && fault.changes_voters() => "the peer's voters are fixed",
         _ if (args.peer.is_some() || args.signal_with.is_some()) && !fault.settings.is_empty() => {
             "needs nodes with special settings"

@@ -12,13 +12,15 @@ use tokio::time::{sleep, timeout};
 use crate::ask::{self, Asker};
 use crate::catch_up::{self, CatchUp, Leaders};
 use crate::damage::{damage, log_ends};
+use crate::diagnosis::{Course, Expected};
 use crate::fault::{Ask, LinkFault, Loss, Step, Trouble, Ways};
 use crate::ledger::{Gaps, Ledger};
 use crate::loss::LossCauses;
 use crate::node_disk::SmallDisk;
 use crate::scene::Scene;
+use crate::starvation::Starvation;
 use crate::testbed::Testbed;
-use crate::wait::{LOOK_INTERVAL, LOOK_MAX, in_sync, seen, steady};
+use crate::wait::{LOOK_INTERVAL, LOOK_MAX, demoted, in_sync, seen, steady};
 use crate::workloads::Workloads;
 use crate::{flood, why};
 
@@ -52,6 +54,10 @@ impl Done {
         self.blows.first().map(|blow| (blow.at, &blow.partitions[..]))
     }
 
+    pub fn last_blow(&self) -> Option<Duration> {
+        self.blows.last().map(|blow| blow.at)
+    }
+
     /// The gaps of every affected partition, for each blow in turn.
     pub fn gaps(&self, ledger: &Ledger) -> Vec<Gaps> {
         let ends = self.blows.iter().skip(1).map(|next| next.at).chain([Duration::MAX]);
@@ -83,6 +89,8 @@ pub struct Steps<'a> {
     blows: Vec<Struck>,
     metadata_gap: Option<Duration>,
     causes: LossCauses,
+    course: Course,
+    starvations: Vec<Starvation>,
     usual: Option<(Duration, Duration)>,
     catch_up: Option<(CatchUp, u32)>,
     figures: BTreeMap<String, Vec<f64>>,
@@ -107,6 +115,8 @@ impl<'a> Steps<'a> {
             blows: Vec::new(),
             metadata_gap: None,
             causes: LossCauses::default(),
+            course: Course::default(),
+            starvations: Vec::new(),
             usual: None,
             catch_up: None,
             figures: BTreeMap::new(),
@@ -118,17 +128,14 @@ impl<'a> Steps<'a> {
             match step {
                 Step::Each(inner) => {
                     for victim in self.victims.clone() {
-                        let all = std::mem::replace(&mut self.victims, vec![victim]);
-                        Box::pin(self.all(inner)).await?;
-                        self.victims = all;
+                        self.with_victims(vec![victim], inner).await?;
                     }
                 }
-                Step::Others(inner) => {
-                    let others = self.brokers.iter().filter(|broker| !self.victims.contains(broker));
-                    let others = others.copied().collect();
-                    let all = std::mem::replace(&mut self.victims, others);
-                    Box::pin(self.all(inner)).await?;
-                    self.victims = all;
+                Step::Others(inner) => self.with_victims(self.others(), inner).await?,
+                Step::Another(inner) => {
+                    let controller = self.admin.describe_quorum().await?.leader.map(|node| node.0);
+                    let other = self.others().into_iter().find(|&broker| Some(broker) != controller);
+                    self.with_victims(Vec::from_iter(other), inner).await?;
                 }
                 Step::Times(times, inner) => {
                     for _ in 0..*times {
@@ -141,8 +148,23 @@ impl<'a> Steps<'a> {
         Ok(())
     }
 
+    async fn with_victims(&mut self, victims: Vec<i32>, steps: &[Step]) -> anyhow::Result<()> {
+        let all = std::mem::replace(&mut self.victims, victims);
+        Box::pin(self.all(steps)).await?;
+        self.victims = all;
+        Ok(())
+    }
+
+    fn others(&self) -> Vec<i32> {
+        let others = self.brokers.iter().filter(|broker| !self.victims.contains(broker));
+        others.copied().collect()
+    }
+
     async fn one(&mut self, step: Step) -> anyhow::Result<()> {
         let victims = self.victims.clone();
+        if let Some(expected) = self.course.before(step, &victims) {
+            self.testbed.diagnose(expected).await?;
+        }
         match step {
             Step::Kill => self.end(Signal::KILL).await,
             Step::KillWithAddress => self.kill_with_address().await,
@@ -264,6 +286,12 @@ impl<'a> Steps<'a> {
                 Ok(())
             }
             Step::Fenced => self.fenced().await,
+            Step::Demoted => self.demoted().await,
+            Step::Starve => self.starve().await,
+            Step::StopStarving => {
+                self.starvations.clear();
+                Ok(())
+            }
             Step::TakesRecord(max) => {
                 for victim in self.victims.clone() {
                     let took = ask::take_record(self.run.client(), &self.run.load().topic, victim, max).await?;
@@ -285,8 +313,7 @@ impl<'a> Steps<'a> {
     }
 
     async fn large_records(&mut self, count: u32) -> anyhow::Result<()> {
-        let others = self.brokers.iter().filter(|broker| !self.victims.contains(broker));
-        let replicas: Vec<i32> = others.chain(&self.victims).copied().collect();
+        let replicas = [self.others(), self.victims.clone()].concat();
         let http = self
             .testbed
             .cluster
@@ -304,12 +331,26 @@ impl<'a> Steps<'a> {
         Ok(())
     }
 
+    async fn starve(&mut self) -> anyhow::Result<()> {
+        self.strike().await?;
+        for &victim in &self.victims {
+            let process = self.testbed.cluster.own()?.pid(victim)?;
+            self.starvations.push(Starvation::begin(process));
+        }
+        Ok(())
+    }
+
+    async fn demoted(&mut self) -> anyhow::Result<()> {
+        let victim = *self.victims.first().context("there is no victim")?;
+        demoted(&self.admin, victim).await?;
+        let took = self.blows.last().map(|blow| self.run.elapsed() - blow.at);
+        self.measured("demoted after ms", took);
+        self.testbed.diagnose(Expected::Demoted(victim)).await
+    }
+
     async fn fenced(&self) -> anyhow::Result<()> {
-        let others = self.brokers.iter().find(|broker| !self.victims.contains(broker));
-        let http = self
-            .testbed
-            .cluster
-            .http(*others.context("the fault hits every broker")?)?;
+        let other = *self.others().first().context("the fault hits every broker")?;
+        let http = self.testbed.cluster.http(other)?;
         for &victim in &self.victims {
             let fenced = async {
                 while !why::is_fenced(&http, victim).await? {

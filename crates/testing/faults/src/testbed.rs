@@ -11,6 +11,7 @@ use klamm_client::Security;
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::cluster::Cluster;
+use crate::diagnosis::{Doctor, Expected};
 use crate::disk::Speed;
 use crate::environment::Environment;
 use crate::fault::{FOURTH_BROKER, Fault, LinkFault, Need, RACK_AWARE, Shape, Ways};
@@ -57,6 +58,8 @@ pub struct Testbed {
     pub steady: u64,
     /// Whether runs last long enough to fill [`crate::Seen::timeline`].
     pub records_timeline: bool,
+    /// `None` unless this program has started Klamm's nodes.
+    doctor: Option<Doctor>,
     shape: Shape,
     mounts: Mounts,
     network: Option<Net>,
@@ -146,11 +149,7 @@ impl Testbed {
                 member.placement.prefix.extend(prefix);
             }
         }
-        let security = if setup.tls {
-            Security::tls().truststore(tls::secure(program, folder, &mut members).await?)
-        } else {
-            Security::default()
-        };
+        let (security, doctor) = clients(setup, &mut members).await?;
         for member in &mut members {
             member
                 .settings
@@ -176,6 +175,7 @@ impl Testbed {
             behind_bytes: BEHIND_BYTES,
             steady: STEADY,
             records_timeline: false,
+            doctor,
             shape: fault.shape,
             _memory_limits: memory_limits,
             mounts,
@@ -191,6 +191,7 @@ impl Testbed {
             behind_bytes: BEHIND_BYTES,
             steady: STEADY,
             records_timeline: false,
+            doctor: None,
             shape: Shape::Combined,
             _memory_limits: Vec::new(),
             mounts: Mounts::default(),
@@ -206,6 +207,17 @@ impl Testbed {
         if let Cluster::Own(fleet) = &mut self.cluster {
             fleet.kill_all().await;
         }
+    }
+
+    pub(crate) fn runs_own_klamm(&self) -> bool {
+        self.doctor.is_some()
+    }
+
+    /// Checks what `klamm doctor` says, given the addresses of the healthy brokers.
+    pub(crate) async fn diagnose(&self, expected: Expected) -> anyhow::Result<()> {
+        let Some(doctor) = &self.doctor else { return Ok(()) };
+        let bootstrap = self.cluster.own()?.bootstrap_without(expected.culprit());
+        doctor.check(&bootstrap, expected).await
     }
 
     pub fn small_disk(&self, node: i32) -> anyhow::Result<&SmallDisk> {
@@ -291,6 +303,21 @@ impl Net {
     }
 }
 
+/// Secures the members if the setup has TLS, and returns how the load and `klamm doctor` connect.
+async fn clients(setup: Setup<'_>, members: &mut [Member]) -> anyhow::Result<(Security, Option<Doctor>)> {
+    let ca = if setup.tls {
+        Some(tls::secure(setup.program, setup.folder, members).await?)
+    } else {
+        None
+    };
+    let doctor = match setup.program {
+        Program::Klamm(program) => Some(Doctor::new(program, ca.as_deref())?),
+        Program::Peer(_) => None,
+    };
+    let security = ca.map(|ca| Security::tls().truststore(ca));
+    Ok((security.unwrap_or_default(), doctor))
+}
+
 /// Gives each member the environment's limits on files and memory.
 fn limit(environment: &Environment, members: &mut [Member]) -> anyhow::Result<Vec<MemoryLimit>> {
     let mut limits = Vec::new();
@@ -357,6 +384,7 @@ fn link(link_fault: LinkFault, usual: Link, grpc: Option<SocketAddr>) -> Link {
             corrupt: 0.01,
             ..usual
         },
+        LinkFault::Lossy => Link { loss: 0.1, ..usual },
         LinkFault::Narrow => Link {
             rate: Some(Rate::bits(1_000_000)),
             ..usual

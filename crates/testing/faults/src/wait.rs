@@ -3,11 +3,14 @@
 use std::future::Future;
 use std::time::Duration;
 
-use anyhow::Context;
-use klamm_client::admin::{Admin, QuorumDescription, QuorumReplica, TopicDescription};
+use anyhow::{Context, ensure};
+use klamm_client::admin::{Admin, BrokerHealth, QuorumDescription, QuorumReplica, Symptom, TopicDescription};
+use klamm_types::NodeId;
 use klamm_verify::Run;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::scene::{POLL_INTERVAL, eventually};
 
 /// How long a partition may go without new acknowledgements before the run fails.
 const BACK_MAX: Duration = Duration::from_secs(40);
@@ -37,8 +40,51 @@ pub async fn steady(run: &Run, more: u64, otherwise: &'static str) -> anyhow::Re
 }
 
 /// Waits until all replicas of all partitions are in sync and every voter has caught up, so that the next fault hits a
-/// healthy cluster.
+/// healthy cluster. Automatic demotions are ended, because their probation would take a minute.
 pub async fn in_sync(admin: &Admin, topic: &str) -> anyhow::Result<()> {
+    let keep_undemoting = async {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            // The next round tries again.
+            let _ = undemote(admin).await;
+        }
+    };
+    tokio::select! {
+        outcome = recovered(admin, topic) => outcome?,
+        () = keep_undemoting => {}
+    }
+    // A broker that has lost only its leaderships is in sync.
+    eventually(|| undemote(admin)).await.context("ending demotions")
+}
+
+/// Ends the controller's demotions of brokers that have recovered. Fails while a broker is still slow.
+async fn undemote(admin: &Admin) -> anyhow::Result<()> {
+    let mut brokers = timeout(LOOK_MAX, admin.describe_broker_health()).await??;
+    brokers.retain(|health| health.demoted_by_controller.is_some() && health.demoted_by_operator.is_none());
+    for health in brokers {
+        ensure!(!is_still_slow(&health), "a broker is still slow: {health:?}");
+        timeout(LOOK_MAX, admin.undemote_broker(health.broker)).await??;
+    }
+    Ok(())
+}
+
+/// A broker counts as flapping long after its last timeout.
+fn is_still_slow(health: &BrokerHealth) -> bool {
+    health.is_slow && health.symptom != Some(Symptom::Flapping)
+}
+
+/// Waits until the controller has demoted a broker.
+pub async fn demoted(admin: &Admin, broker: i32) -> anyhow::Result<()> {
+    eventually(|| async {
+        let all = timeout(LOOK_MAX, admin.describe_broker_health()).await??;
+        let is_demoted = |one: &BrokerHealth| one.broker == NodeId(broker) && one.demoted_by_controller.is_some();
+        ensure!(all.iter().any(is_demoted), "node {broker} is not demoted: {all:?}");
+        Ok(())
+    })
+    .await
+}
+
+async fn recovered(admin: &Admin, topic: &str) -> anyhow::Result<()> {
     let is_whole = |topic: &TopicDescription| {
         let mut partitions = topic.partitions.iter();
         partitions.all(|one| one.isr.len() == one.replicas.len() && one.leader.is_some())

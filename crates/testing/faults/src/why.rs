@@ -1,5 +1,5 @@
 //! Reads from a Klamm node which changes happened to topics and brokers: possible losses of records, shrunk ISRs,
-//! fenced brokers.
+//! fenced and demoted brokers.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +16,8 @@ struct Answer {
 struct Entry {
     #[serde(default)]
     at_ms: u64,
+    #[serde(default)]
+    text: String,
     happened: Happened,
 }
 
@@ -52,21 +54,33 @@ pub async fn smallest_isr(http: &str, topic: &str) -> anyhow::Result<usize> {
     sizes.min().context("the topic has no history")
 }
 
-/// Whether the last event of a broker is that it was fenced.
+/// Whether the last event of a broker, apart from demotions, is that it was fenced.
 pub async fn is_fenced(http: &str, broker: i32) -> anyhow::Result<bool> {
     Ok(fenced(&ask(http, "/why/cluster").await?, broker))
 }
 
 /// When one of these brokers was fenced, and which one, as far as the recent history tells.
 pub async fn fencings(http: &str, brokers: &[i32]) -> anyhow::Result<BTreeSet<(u64, i32)>> {
-    let answer = klamm_http_client::get(http, "/why/cluster").await?;
-    let answer: Answer = serde_json::from_slice(&answer).context("parsing the cluster's history")?;
-    let fenced = answer
-        .entries
+    let history = cluster_history(http).await?;
+    let fenced = history
         .iter()
         .filter(|entry| entry.happened.step.as_deref() == Some("fenced"));
     let fenced = fenced.filter_map(|entry| Some((entry.at_ms, entry.happened.broker?)));
     Ok(fenced.filter(|(_, broker)| brokers.contains(broker)).collect())
+}
+
+/// The time, broker and sentence of each demotion in the recent history.
+pub async fn demotions(http: &str) -> anyhow::Result<BTreeSet<(u64, i32, String)>> {
+    let mut history = cluster_history(http).await?;
+    history.retain(|entry| matches!(entry.happened.step.as_deref(), Some("demoted" | "demoted_from_isrs")));
+    let told = |entry: Entry| Some((entry.at_ms, entry.happened.broker?, entry.text));
+    Ok(history.into_iter().filter_map(told).collect())
+}
+
+async fn cluster_history(http: &str) -> anyhow::Result<Vec<Entry>> {
+    let answer = klamm_http_client::get(http, "/why/cluster").await?;
+    let answer: Answer = serde_json::from_slice(&answer).context("parsing the cluster's history")?;
+    Ok(answer.entries)
 }
 
 fn losing(happened: &[Happened]) -> BTreeSet<i32> {
@@ -83,7 +97,8 @@ fn shrinks(happened: &[Happened]) -> usize {
 fn fenced(happened: &[Happened], broker: i32) -> bool {
     // Events of controllers name a node too, but have no step.
     let steps = happened.iter().filter(|one| one.broker == Some(broker));
-    steps.filter_map(|one| one.step.as_deref()).next_back() == Some("fenced")
+    let mut steps = steps.filter_map(|one| one.step.as_deref());
+    steps.rfind(|step| !step.contains("demoted")) == Some("fenced")
 }
 
 async fn ask(http: &str, path: &str) -> anyhow::Result<Vec<Happened>> {

@@ -16,7 +16,7 @@ use klamm_types::NodeId;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use super::sample::{Broker, Disk, Figures, Group, Partition, Sample, State, Topic};
+use super::sample::{Broker, Disk, Figures, Group, Health, Partition, Sample, State, Topic};
 use crate::commands::group::offsets::committed_offsets;
 use crate::commands::group::share::start_offsets;
 use crate::commands::moves::Moves;
@@ -91,7 +91,8 @@ impl Collector {
             .brokers
             .iter()
             .map(|broker| ask(&self.admin, broker, leaders.get(&broker.id)));
-        let answers = join_all(asked).await;
+        let (answers, health) = join(join_all(asked), answer(self.admin.describe_broker_health())).await;
+        let health = health.unwrap_or_default();
         let mut sample = Sample {
             at,
             cluster_id: cluster.cluster_id.clone(),
@@ -108,7 +109,9 @@ impl Collector {
         let (mut ends, mut sizes) = (BTreeMap::new(), BTreeMap::new());
         for (broker, answers) in cluster.brokers.iter().zip(answers) {
             let figures = figures.get(&broker.id.0).cloned();
-            sample.brokers.insert(broker.id.0, of_broker(broker, &answers, figures));
+            let health = health.iter().find(|one| one.broker == broker.id).map(Health::from);
+            let row = of_broker(broker, &answers, figures, health.unwrap_or_default());
+            sample.brokers.insert(broker.id.0, row);
             sample.troubles.extend(answers.troubles);
             ends.extend(answers.ends);
             sizes.extend(
@@ -380,7 +383,7 @@ async fn ask(admin: &Admin, broker: &ClusterBroker, led: Option<&BTreeSet<TopicP
     answers
 }
 
-fn of_broker(broker: &ClusterBroker, answers: &Answers, figures: Option<Figures>) -> Broker {
+fn of_broker(broker: &ClusterBroker, answers: &Answers, figures: Option<Figures>, health: Health) -> Broker {
     let state = match (broker.fenced, answers.reached) {
         (false, true) => State::Up,
         (false, false) => State::Silent,
@@ -392,6 +395,7 @@ fn of_broker(broker: &ClusterBroker, answers: &Answers, figures: Option<Figures>
         state,
         disk: answers.disk,
         figures,
+        health,
     }
 }
 

@@ -29,7 +29,7 @@ pub static BROKERS: &[Column<Broker>] = &[
     number("ID", |row| {
         Cell::new(row.id.to_string(), Order::Number(-f64::from(row.id)))
     }),
-    word("STATE", |row| Cell::word(row.state)),
+    word("STATE", |row| Cell::word(state(row))),
     number("LEADS", |row| by(whole, Some(row.leads as f64))),
     number("HOLDS", |row| by(whole, Some(row.replicas as f64))),
     number("IN MiB/s", |row| by(mebibytes, row.bytes_in)),
@@ -40,7 +40,22 @@ pub static BROKERS: &[Column<Broker>] = &[
     number("DISK", |row| by(percent, used(row))),
     number("FREE", free),
     word("ADDRESS", |row| Cell::word(&row.address)),
+    number("SYNC", |row| by(latency, row.health.sync_ms)),
+    number("PAUSE", |row| by(latency, row.health.pause_ms)),
+    number("REPL TO", |row| by(latency, row.health.as_follower_ms)),
+    number("REPL FROM", |row| by(latency, row.health.as_leader_ms)),
 ];
+
+/// The brokers' columns with the latencies moved forward, so that a narrow terminal shows them. Also returns the new
+/// place of the column `sort`.
+pub fn latencies_first(sort: usize) -> (Vec<Column<Broker>>, usize) {
+    const LEADING: usize = 3;
+    const LATENCIES: usize = 4;
+    let mut order: Vec<usize> = (0..BROKERS.len()).collect();
+    order[LEADING..].rotate_right(LATENCIES);
+    let columns = order.iter().map(|&at| Column { ..BROKERS[at] });
+    (columns.collect(), order.iter().position(|&at| at == sort).unwrap_or(0))
+}
 
 pub static TOPICS: &[Column<Topic>] = &[
     word("TOPIC", |row| Cell::word(&row.topic)),
@@ -83,7 +98,17 @@ fn by(format: fn(Option<f64>) -> String, number: Option<f64>) -> Cell {
 }
 
 pub fn broker_style(row: &Broker) -> Style {
-    bad_if(row.state != "up")
+    bad_if(state(row) != "up")
+}
+
+/// The worst that is true of a broker.
+fn state(row: &Broker) -> &'static str {
+    match row.state {
+        "up" if row.health.is_slow => "slow",
+        "up" if row.health.is_behind => "behind",
+        "up" if row.health.demoted_from.is_some() => "demoted",
+        state => state,
+    }
 }
 
 pub fn topic_style(row: &Topic) -> Style {
@@ -148,6 +173,10 @@ fn percent(part: Option<f64>) -> String {
 
 fn milliseconds(number: Option<f64>) -> String {
     number.map_or_else(|| "-".to_owned(), |number| format!("{number:.1} ms"))
+}
+
+fn latency(ms: Option<f64>) -> String {
+    ms.map_or_else(|| "-".to_owned(), |_| format!("{} ms", count(ms)))
 }
 
 /// Formats a number with few digits, whatever its size.

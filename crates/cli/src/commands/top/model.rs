@@ -55,6 +55,7 @@ pub struct Broker {
     pub flush_p99_ms: Option<f64>,
     pub disk_bytes: Option<u64>,
     pub disk_free_bytes: Option<u64>,
+    pub health: sample::Health,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -240,6 +241,7 @@ fn broker(id: i32, now: &sample::Broker, before: Option<&sample::Broker>, partit
         flush_p99_ms: flushes.map(|seconds| seconds * 1000.0),
         disk_bytes: now.disk.map(|disk| disk.total_bytes),
         disk_free_bytes: now.disk.map(|disk| disk.usable_bytes),
+        health: now.health.clone(),
     }
 }
 

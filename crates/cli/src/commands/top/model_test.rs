@@ -44,6 +44,7 @@ pub fn sample(at: u64, orders: Vec<SamplePartition>, figures: Figures, group: Sa
         state: State::Up,
         disk,
         figures,
+        ..SampleBroker::default()
     };
     let disk = Disk {
         total_bytes: 1000,
@@ -102,6 +103,7 @@ fn two_looks_give_rates() {
         flush_p99_ms: Some(1.99),
         disk_bytes: Some(1000),
         disk_free_bytes: Some(250),
+        ..Broker::default()
     };
     // Without metrics, values come from the broker's logs or are absent.
     let second = Broker {

@@ -5,7 +5,8 @@ use std::time::Duration;
 use klamm_types::counted;
 
 use super::columns::{
-    BROKERS, GROUPS, PARTITIONS, TOPICS, broker_style, count, group_style, partition_style, topic_style,
+    BROKERS, GROUPS, PARTITIONS, TOPICS, broker_style, count, group_style, latencies_first, partition_style,
+    topic_style,
 };
 use super::model::Model;
 use super::state::{State, View};
@@ -35,6 +36,8 @@ const HELP: &[&str] = &[
     "           with Apache Kafka: log growth       LAG/s  how fast the lag grows",
     "OUT rec/s  records committed by groups         DISK   disk usage",
     "OUT MiB/s  bytes fetched by consumers          ERR/s  errors in responses",
+    "SYNC       time of a disk sync                 PAUSE  wait for the CPU",
+    "REPL TO    replication time as a follower; REPL FROM: as a leader",
     "",
     "OUT MiB/s, ERR/s and FLUSH p99 come from a node's HTTP port (--http, --in).",
 ];
@@ -124,11 +127,24 @@ fn head(model: &Model) -> Vec<Line> {
     );
     let wrong = cluster.under_replicated + cluster.offline + cluster.under_min_isr;
     let style = |wrong: bool| if wrong { Style::Bad } else { Style::Plain };
-    vec![
+    let mut lines = vec![
         Line::new(style(cluster.brokers_up < cluster.brokers), first),
         Line::new(style(wrong > 0), second),
         Line::plain(third),
-    ]
+    ];
+    lines.extend(sickest(model).map(|text| Line::new(Style::Bad, text)));
+    lines
+}
+
+/// A sentence about the slow broker, or else about the first demoted one.
+fn sickest(model: &Model) -> Option<String> {
+    let sick = model.brokers.iter().filter(|broker| broker.health.summary.is_some());
+    let broker = sick.min_by_key(|broker| !broker.health.is_slow)?;
+    Some(format!(
+        "broker {} {}",
+        broker.id,
+        printable(broker.health.summary.as_ref()?)
+    ))
 }
 
 /// The line with all views, with the current one in brackets.
@@ -209,6 +225,10 @@ fn shares(room: usize, wanted: [usize; 3]) -> [usize; 3] {
 fn rows_of(model: &Model, view: View, window: Window) -> Vec<Line> {
     match view {
         View::Overview => Vec::new(),
+        View::Brokers if window.width < usize::MAX && sickest(model).is_some() => {
+            let (columns, sort) = latencies_first(window.sort);
+            table::lines(&columns, &model.brokers, Window { sort, ..window }, broker_style)
+        }
         View::Brokers => table::lines(BROKERS, &model.brokers, window, broker_style),
         View::Topics => table::lines(TOPICS, &model.topics, window, topic_style),
         View::Partitions => table::lines(PARTITIONS, &model.partitions, window, partition_style),
@@ -259,6 +279,7 @@ mod tests {
             flush_p99_ms: Some(1.94),
             disk_bytes: Some(100 << 30),
             disk_free_bytes: Some(55 << 30),
+            health: sample::Health::default(),
         };
         let gone = Broker {
             id: 3,
@@ -348,9 +369,30 @@ mod tests {
     }
 
     #[test]
+    fn a_slow_broker_is_named_beside_the_others_latencies() {
+        let mut model = model();
+        model.brokers[0].health.sync_ms = Some(1.5);
+        model.brokers[1].health = sample::Health {
+            is_slow: true,
+            summary: Some("is slow: its syncs take 600 ms".to_owned()),
+            sync_ms: Some(600.0),
+            as_follower_ms: Some(900.0),
+            ..sample::Health::default()
+        };
+        let lines = screen(&model, &State::default(), Size { width: 80, height: 24 }, PACE);
+        let expected = [
+            "broker 2 is slow: its syncs take 600 ms",
+            "ID*  STATE  LEADS    SYNC  PAUSE  REPL TO  REPL FROM  HOLDS  IN MiB/s  IN rec/s",
+            "  1  up         4  1.5 ms      -        -          -     12        12     12345",
+            "  2  slow       4  600 ms      -   900 ms          -     12        12     12345",
+        ];
+        assert_eq!([3, 6, 7, 8].map(|at| lines[at].text.as_str()), expected);
+    }
+
+    #[test]
     fn wide_terminals_show_more_and_tiny_ones_something() {
         let wide = texts(&State::default(), 120, 24);
-        assert!(wide[5].ends_with("DISK    FREE  ADDRESS"), "{}", wide[5]);
+        assert!(wide[5].contains("DISK    FREE  ADDRESS"), "{}", wide[5]);
         for (width, height) in [(1, 1), (10, 3), (20, 5), (40, 12), (500, 200)] {
             for view in View::ALL {
                 let mut state = State::default();

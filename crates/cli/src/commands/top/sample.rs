@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_client::TopicPartition;
+use klamm_client::admin::{BrokerHealth, DemotionScope};
 use serde::Serialize;
 
 /// Everything collected at one time.
@@ -34,6 +35,42 @@ pub struct Broker {
     pub disk: Option<Disk>,
     /// Metrics from the broker's HTTP port; Apache Kafka has none there.
     pub figures: Option<Figures>,
+    pub health: Health,
+}
+
+/// The controller's assessment of a broker. Empty for Apache Kafka, for older versions, and without the right to
+/// describe the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Health {
+    pub is_slow: bool,
+    /// `leaders` or `replicas`.
+    pub demoted_from: Option<&'static str>,
+    pub is_behind: bool,
+    /// The rest of a sentence that begins with the broker's name; `None` for a sound broker.
+    pub summary: Option<String>,
+    pub sync_ms: Option<f64>,
+    pub pause_ms: Option<f64>,
+    pub as_follower_ms: Option<f64>,
+    pub as_leader_ms: Option<f64>,
+}
+
+impl From<&BrokerHealth> for Health {
+    fn from(health: &BrokerHealth) -> Health {
+        let ms = |figure: Option<Duration>| figure.map(|figure| figure.as_micros() as f64 / 1000.0);
+        Health {
+            is_slow: health.is_slow,
+            demoted_from: health.demotion().map(|scope| match scope {
+                DemotionScope::Leaders => "leaders",
+                _ => "replicas",
+            }),
+            is_behind: health.is_behind,
+            summary: health.summary.clone(),
+            sync_ms: ms(health.sync),
+            pause_ms: ms(health.pause),
+            as_follower_ms: ms(health.as_follower),
+            as_leader_ms: ms(health.as_leader),
+        }
+    }
 }
 
 /// Whether a broker is available.

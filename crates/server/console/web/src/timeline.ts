@@ -23,7 +23,8 @@ export function tone(happened: ClusterHappened): Tone {
       if (FAILURES.has(happened.cause)) return "warning";
       return happened.before.leader === null ? "good" : "plain";
     case "broker_changed":
-      if (happened.step === "unfenced") return "good";
+      if (happened.step === "unfenced" || happened.step === "undemoted") return "good";
+      if (happened.step.startsWith("demoted")) return "warning";
       return FAILURES.has(happened.cause) && happened.step !== "registered" ? "bad" : "plain";
     default:
       return "plain";

@@ -180,7 +180,21 @@ export interface Broker {
   disk: { total: string; free: string } | null;
 }
 
+/** The controller's assessment of a node. A latency is null if the node has had no such work. */
+export interface Health {
+  id: number;
+  isSlow: boolean;
+  isDemoted: boolean;
+  isBehind: boolean;
+  syncMs: number | null;
+  pauseMs: number | null;
+  asFollowerMs: number | null;
+  asLeaderMs: number | null;
+}
+
 export interface Cluster {
+  /** Missing if an older node answers; empty without the right to describe the cluster. */
+  health?: Health[];
   id: string;
   controller: number | null;
   brokers: Broker[];

@@ -6,6 +6,7 @@ mod network;
 mod operations;
 mod processes;
 mod queues;
+mod slow_nodes;
 mod storage;
 mod transactions;
 
@@ -22,6 +23,7 @@ pub fn faults() -> impl Iterator<Item = &'static Fault> {
         transactions::FAULTS,
         queues::FAULTS,
         storage::FAULTS,
+        slow_nodes::FAULTS,
     ];
     let mut all: Vec<&Fault> = lists.into_iter().flatten().collect();
     all.sort_by_key(|fault| fault.number);
@@ -113,11 +115,17 @@ pub const CHECKLIST: &[Entry] = &[
     entry(59, "one of a broker's two disks hangs", "its partitions get new leaders, and the disk goes offline; those on the other disk are untouched"),
     entry(60, "the bucket, a shared folder, hangs or fails", "writes, recent reads, failovers and restarts continue; afterwards uploads resume, and every offset is readable"),
     entry(61, "a firewall drops traffic to a leader's gRPC port, but its heartbeats pass", "leadership moves to a replica that the others can reach"),
+    entry(62, "each sync of one node takes 600 ms", "the node is demoted and named; writes continue without it"),
+    entry(63, "a node is frozen for 0.8 of each second", "the node is demoted and named; writes continue without it"),
+    entry(64, "one node's links lose 10 % of their packets", "the node is demoted and named; writes continue without it"),
+    entry(65, "a leader's outbound links are limited to 1 Mbit/s", "the leader is demoted and named, not its followers"),
+    entry(66, "a node's session times out again and again", "the node is demoted and named"),
+    entry(67, "a healthy node is killed while a slow one is demoted", "the demoted node rejoins the ISRs, and writes continue"),
 ];
 
 #[cfg(test)]
 mod tests {
-    use crate::fault::{Act, Ask, Loss, Step, Target};
+    use crate::fault::{Act, Ask, Loss, Step, Target, flat};
 
     use super::*;
 
@@ -155,21 +163,12 @@ mod tests {
                     walk(inner, &mut one);
                     assert!(one);
                 }
-                Step::Others(inner) => walk(inner, &mut others),
+                Step::Others(inner) | Step::Another(inner) => walk(inner, &mut others),
                 Step::Times(_, inner) => walk(inner, running),
                 _ => {}
             }
         }
         assert!(others, "{steps:?} leave others down");
-    }
-
-    /// All steps, including nested ones; repeated steps appear once.
-    fn flat(steps: &[Step]) -> Vec<Step> {
-        let inner = |step: &Step| match step {
-            Step::Each(inner) | Step::Others(inner) | Step::Times(_, inner) => flat(inner),
-            step => vec![*step],
-        };
-        steps.iter().flat_map(inner).collect()
     }
 
     #[test]
@@ -192,6 +191,7 @@ mod tests {
             same(&|step| matches!(step, Step::Fill | Step::FillAlmost), &|step| {
                 *step == Step::Free
             });
+            same(&|step| *step == Step::Starve, &|step| *step == Step::StopStarving);
             same(&|step| *step == Step::PauseClient, &|step| *step == Step::ResumeClient);
             same(&|step| matches!(step, Step::Member(Act::Kill(_))), &|step| {
                 matches!(step, Step::Member(Act::Start(_)))
@@ -245,6 +245,6 @@ mod tests {
     #[test]
     fn every_number_is_there_once() {
         let numbers: Vec<u32> = CHECKLIST.iter().map(|line| line.number).collect();
-        assert_eq!(numbers, (0..=61).collect::<Vec<_>>());
+        assert_eq!(numbers, (0..=67).collect::<Vec<_>>());
     }
 }

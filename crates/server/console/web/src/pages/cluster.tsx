@@ -12,7 +12,7 @@ import { Show } from "../parts/state";
 import { Table, type Column } from "../parts/table";
 import { Timeline } from "../parts/timeline";
 import { showTime } from "../state";
-import type { Broker, Cluster, History } from "../types";
+import type { Broker, Cluster, Health, History } from "../types";
 import { Disk } from "./broker";
 import { ClusterRates } from "./metrics";
 import { loadTopics } from "./topics";
@@ -40,7 +40,7 @@ export function ClusterPage(): JSX.Element {
 }
 
 function Details({ cluster, history }: { cluster: Cluster; history: ClusterHistory | undefined }): JSX.Element {
-  const { brokers, quorum } = cluster;
+  const { brokers, quorum, health = [] } = cluster;
   const up = brokers.map(({ id }) => id).filter((id) => !downNodes.value.includes(id));
   return (
     <>
@@ -56,10 +56,47 @@ function Details({ cluster, history }: { cluster: Cluster; history: ClusterHisto
         ]}
       />
       <h2>Nodes</h2>
-      <Table label="Nodes" columns={brokerColumns(brokers, history)} rows={brokers} keyOf={({ id }) => String(id)} />
+      <Table label="Nodes" columns={brokerColumns(brokers, health, history)} rows={brokers} keyOf={({ id }) => String(id)} />
+      {health.length > 0 && <Latencies of={health} />}
       <ClusterRates nodes={up} />
       {quorum && <Quorum of={quorum} />}
     </>
+  );
+}
+
+function HealthBadges({ of }: { of: Health | undefined }): JSX.Element {
+  return (
+    <>
+      {of?.isSlow && <Badge tone="bad">slow</Badge>} {of?.isDemoted && <Badge tone="warning">demoted</Badge>}{" "}
+      {of?.isBehind && <Badge tone="bad">behind</Badge>}
+    </>
+  );
+}
+
+const latency = (ms: number | null): string => (ms === null ? "–" : `${ms < 10 ? ms.toFixed(1) : count(Math.round(ms))} ms`);
+
+const LATENCY_COLUMNS: Column<Health>[] = [
+  {
+    id: "id",
+    name: "Node",
+    cell: (row) => (
+      <>
+        {row.id} <HealthBadges of={row} />
+      </>
+    ),
+  },
+  { id: "sync", name: "Syncs", isNumber: true, cell: ({ syncMs }) => latency(syncMs) },
+  { id: "pause", name: "Pauses", isNumber: true, cell: ({ pauseMs }) => latency(pauseMs) },
+  { id: "follower", name: "Replication to it", isNumber: true, cell: ({ asFollowerMs }) => latency(asFollowerMs) },
+  { id: "leader", name: "Replication from it", isNumber: true, isExtra: true, cell: ({ asLeaderMs }) => latency(asLeaderMs) },
+];
+
+function Latencies({ of }: { of: Health[] }): JSX.Element {
+  return (
+    <section>
+      <h2 title="The controller compares these figures of the last seconds to find a slow node.">Latencies</h2>
+      <Table label="Latencies" columns={LATENCY_COLUMNS} rows={of} keyOf={({ id }) => String(id)} />
+    </section>
   );
 }
 
@@ -100,7 +137,7 @@ function Share({ of, among, what }: { of: Broker; among: Broker[]; what: "leader
   );
 }
 
-const brokerColumns = (all: Broker[], history?: ClusterHistory): Column<Broker>[] => [
+const brokerColumns = (all: Broker[], health: Health[], history?: ClusterHistory): Column<Broker>[] => [
   {
     id: "id",
     name: "Node",
@@ -118,6 +155,7 @@ const brokerColumns = (all: Broker[], history?: ClusterHistory): Column<Broker>[
     cell: ({ id, host, port, rack }) => (
       <>
         {host}:{port} {rack && <span class="faint">{rack}</span>} <DownBadge node={id} />{" "}
+        <HealthBadges of={health.find((one) => one.id === id)} />{" "}
         {history?.cordoned?.includes(id) && <Badge tone="warning">cordoned</Badge>}{" "}
         {history?.disk_full?.includes(id) && <Badge tone="bad">disk full</Badge>}
       </>

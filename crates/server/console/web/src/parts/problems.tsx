@@ -1,4 +1,4 @@
-// Offline disks, late backups, partitions with too few replicas, stalled queues and failed mirrors, as `klamm doctor` reports them.
+// Slow nodes, offline disks, late backups, missing replicas, stalled queues and failed mirrors, as `klamm doctor` reports them.
 
 import type { JSX } from "preact";
 import { get, path } from "../api";
@@ -7,7 +7,7 @@ import { plural } from "../numbers";
 import { Badge } from "./small";
 
 interface Problem {
-  area: "topic" | "queue" | "mirror" | "disk" | "backup" | "streams group";
+  area: "topic" | "queue" | "mirror" | "disk" | "backup" | "streams group" | "broker";
   /** Null if the problem concerns the whole area. */
   name: string | null;
   severity: "critical" | "warning" | "unchecked";
@@ -18,7 +18,7 @@ interface Problem {
 const REFRESH_MS = 15_000;
 const BRIEF_MAX = 3;
 const TONES = { critical: "bad", warning: "warning", unchecked: "plain" } as const;
-const PAGES = { topic: "topics", queue: "groups", "streams group": "groups", mirror: "mirrors", disk: "storage", backup: "storage" };
+const PAGES = { topic: "topics", queue: "groups", "streams group": "groups", mirror: "mirrors", disk: "storage", backup: "storage", broker: "cluster" };
 
 /** A brief list has only the worst problems, and omits the checks that could not run. */
 export function Problems({ isBrief }: { isBrief?: boolean }): JSX.Element | null {
@@ -34,7 +34,7 @@ export function Problems({ isBrief }: { isBrief?: boolean }): JSX.Element | null
       {shown.map(({ area, name, severity, text, advice }) => (
         <li key={`${area} ${name} ${text}`}>
           <Badge tone={TONES[severity]}>{severity}</Badge>{" "}
-          {name === null ? `${area}s` : <a href={path`#/${PAGES[area]}/${name}`}>{`${area} ${name}`}</a>}: {withCode(text)}
+          {name === null ? `${area}s` : <a href={path`#/${PAGES[area]}/${name}`}>{`${area === "broker" ? "node" : area} ${name}`}</a>}: {withCode(text)}
           {!isBrief && <div class="note">{withCode(advice)}</div>}
         </li>
       ))}
