@@ -7,6 +7,9 @@ import { after, before, test } from "node:test";
 import { checkAccessOf, launch, problems, visit, visitor } from "./browser.mjs";
 import { EVIL, RECORDS, fill, inSync, post, run, start } from "./cluster.mjs";
 
+/** The controller watches a slow node for several seconds, and the list of problems waits for it too. */
+const DEMOTION_MS = 45_000;
+
 let cluster;
 let browser;
 let page;
@@ -618,7 +621,18 @@ test("a node is cut off, and the other nodes' disks are filled, while records ar
   await inSync(cluster);
   await press("Slow the disk of node 1");
   await node(1).getByText("each of its syncs is delayed").waitFor();
+  await open("cluster");
+  const latencies = page.getByRole("table", { name: "Latencies" }).getByRole("row");
+  await latencies.filter({ hasText: /^1\s*slow\s*demoted.*\d{3} ms/ }).waitFor({ timeout: DEMOTION_MS });
+  await page.getByRole("list", { name: "Problems" }).getByText(/node 1: it is slow: /).waitFor({ timeout: DEMOTION_MS });
+  assert.equal(await latencies.filter({ hasText: /slow|demoted/ }).count(), 1);
+  await checkAccess();
+  await open("failures");
   await press("Speed up the disk of node 1");
+  await open("cluster");
+  await latencies.filter({ hasText: /^1\s*demoted/ }).waitFor({ timeout: DEMOTION_MS });
+  run(cluster, ["cluster", "undemote", "1"]);
+  await open("failures");
   await inSync(cluster);
   // Writes stop only when too few replicas have space.
   await press("Fill the disk of node 3");
