@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::support::{Dev, Done, klamm, klamm_in};
 
 /// A node's addresses as `cluster.json` holds them.
-fn address(folder: &Path, node: usize, kind: &str) -> String {
+pub fn address(folder: &Path, node: usize, kind: &str) -> String {
     let cluster = std::fs::read(folder.join("cluster.json")).unwrap();
     let cluster: serde_json::Value = serde_json::from_slice(&cluster).unwrap();
     cluster["nodes"][node - 1][kind].as_str().unwrap().to_owned()

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use crate::dev::address;
 use crate::support::{Dev, command, get, klamm, samples};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -74,11 +75,12 @@ fn a_slow_node_is_demoted_and_named() {
     );
     let why = klamm(&["topic", "why", "orders", "--in", place]).good();
     assert!(why.contains("broker 3 is much slower than the other brokers"), "{why}");
-    let metrics = samples(&dev.console);
+    let http = |node| address(folder.path(), node, "http");
+    let metrics = samples(&http(1));
     let series = "klamm_cluster_demoted_broker{broker=\"3\",scope=\"replicas\",by=\"controller\"}";
     assert_eq!(metrics.get(series), Some(&1.0));
     until("a rollout to be possible", || {
-        get(&dev.console, "/in-sync").0.contains("200")
+        get(&http(3), "/in-sync").0.contains("200")
     });
 
     // The demoted replica takes over when a healthy node stops.

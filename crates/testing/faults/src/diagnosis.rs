@@ -14,6 +14,7 @@ use crate::scene::POLL_INTERVAL;
 
 /// How long the cluster may take to notice a fault, and `doctor` to answer.
 const DIAGNOSIS_MAX: Duration = Duration::from_secs(30);
+const SICKNESSES: [&str; 3] = ["it is slow: ", "it is blocked: ", "it is flapping: "];
 
 /// What `doctor` must say.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -177,7 +178,8 @@ impl Expected {
 }
 
 fn spares_the_healthy(problems: &[Finding], expected: Expected) -> anyhow::Result<()> {
-    for problem in problems.iter().filter(|problem| problem.text.contains("is slow: ")) {
+    let is_sick = |problem: &&Finding| SICKNESSES.iter().any(|words| problem.text.starts_with(words));
+    for problem in problems.iter().filter(is_sick) {
         ensure!(
             nodes_in(&problem.subject).next() == expected.culprit(),
             "klamm doctor calls a healthy node slow: {problem:?}"

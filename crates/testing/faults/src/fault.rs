@@ -232,6 +232,8 @@ pub enum Step {
     /// Waits until the victim takes a record in a topic of which it has the only replica. The first such step creates
     /// the topic.
     TakesRecord(Duration),
+    /// Sets `klamm.slow.broker.action`.
+    SlowBrokerAction(&'static str),
     /// Does something to a member of the group whose members are processes of their own.
     Member(Act),
     /// Repeats the steps this many times.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use klamm_client::admin::{Admin, TopicDescription};
+use klamm_client::admin::{Admin, ConfigResource, TopicDescription};
 use klamm_verify::Run;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
@@ -287,6 +287,14 @@ impl<'a> Steps<'a> {
             }
             Step::Fenced => self.fenced().await,
             Step::Demoted => self.demoted().await,
+            Step::SlowBrokerAction(_) if !self.testbed.runs_own_klamm() => Ok(()),
+            Step::SlowBrokerAction(action) => {
+                let scene = Scene::new(self.testbed, self.run, &self.victims);
+                let cluster = ConfigResource::ClusterDefaults;
+                scene
+                    .configure(&cluster, "klamm.slow.broker.action", Some(action))
+                    .await
+            }
             Step::Starve => self.starve().await,
             Step::StopStarving => {
                 self.starvations.clear();

@@ -99,7 +99,7 @@ pub const CHECKLIST: &[Entry] = &[
     entry(43, "a transactional producer is killed, an old one returns", "`read_committed` consumers see all of a transaction or none of it"),
     entry(44, "logs are compacted while leaders change", "each key keeps its latest value and its offset"),
     entry(45, "a firewall rejects traffic between a leader and the controllers", "the leader is fenced, and serves again within a second of the rule's removal"),
-    entry(46, "large batches cross a slow link", "every batch arrives; the ISR does not shrink; other writes continue"),
+    entry(46, "large batches cross a slow link", "every batch arrives; with demotions off, the ISR does not shrink; other writes continue"),
     entry(47, "a leader or transaction coordinator is killed, paused, partitioned or out of disk space, or all nodes restart", "transactions continue and stay atomic; workers process each record once"),
     entry(48, "producers send faster than the disks write", "the producers slow down; no replica leaves the ISR, and other writes continue"),
     entry(49, "the disk of a move's target fills up", "no produce fails; the moves wait, and finish once space is free"),

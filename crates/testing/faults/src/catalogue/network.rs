@@ -179,10 +179,13 @@ pub const FAULTS: &[Fault] = &[
             "large-records-on-slow-link",
             Target::Follower,
             &[
+                // The victim is really slow. A demotion would hide whether the leaders take it for dead.
+                Step::SlowBrokerAction("report"),
                 Step::LinkFault(Ways::TowardsVictims, LinkFault::Slow),
                 Step::LargeRecords(3),
                 Step::Clear,
                 Step::WritesBack,
+                Step::SlowBrokerAction("demote"),
                 Step::InSync,
             ],
         )
