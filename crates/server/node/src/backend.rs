@@ -134,6 +134,7 @@ impl LocalNode for NodeBackend {
                 self.identity.node_id(),
                 self.partitions.metrics(),
             ))
+            .chain(self.clocks.full_controllers())
             .chain(crate::set_aside::entries(self.partitions.metrics()))
             .chain(crate::state_memory::entries(self.partitions.state_memory()))
             .collect()

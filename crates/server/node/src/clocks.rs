@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use klamm_broker::backend::NodeClock;
+use klamm_broker::backend::{NodeClock, NodeSetting, SettingKind};
 use klamm_broker::metrics::{Family, Value};
 use klamm_broker::published_image::PublishedImage;
 use klamm_controller::ControllerClient;
@@ -61,6 +61,8 @@ pub(crate) struct Clocks {
     dialer: Dialer,
     /// The peers' clocks at the last comparison.
     others: Mutex<Vec<NodeClock>>,
+    /// The dedicated controllers whose replies said that their disks are full.
+    lacking_space: Mutex<Vec<NodeId>>,
     data_dir: PathBuf,
     jump_delay_ms: u64,
     /// The jump that delays expiry.
@@ -73,6 +75,7 @@ struct Peer {
     channel: Option<Channel>,
     /// The time that the peer has just reported, and when.
     reading: Option<(Timestamp, Instant)>,
+    lacks_space: bool,
 }
 
 /// Why expiry is paused.
@@ -94,6 +97,7 @@ impl Clocks {
             controllers: controllers.map(|voter| (voter.node, voter.authority())).collect(),
             dialer,
             others: Mutex::default(),
+            lacking_space: Mutex::default(),
             data_dir: config.data_dir.clone(),
             jump_delay_ms: config.clock_jump_delay_ms,
             jump: watch::Sender::new(stored_jump::read(&config.data_dir)),
@@ -103,6 +107,19 @@ impl Clocks {
     /// This node's clock, followed by the peers' clocks as this node sees them.
     pub fn describe(&self) -> Vec<NodeClock> {
         [&[self.described(self.node, self.wall.now())], &self.others.lock()[..]].concat()
+    }
+
+    /// The read-only entries of DescribeConfigs that name the dedicated controllers with a full disk.
+    pub fn full_controllers(&self) -> Vec<NodeSetting> {
+        let entry = |node: &NodeId| NodeSetting {
+            name: format!("klamm.full.controller.{node}"),
+            // The value equals its default, so that tools do not report it as configured.
+            default: Some(true.to_string()),
+            value: Some(true.to_string()),
+            kind: SettingKind::String,
+            documentation: "The disk of this dedicated controller is full.".to_owned(),
+        };
+        self.lacking_space.lock().iter().map(entry).collect()
     }
 
     pub fn families(&self) -> Vec<Family> {
@@ -185,6 +202,7 @@ impl Clocks {
             node,
             channel: self.dialer.kept(node, address).ok(),
             reading: None,
+            lacks_space: false,
         };
         chosen.take(PEERS_MAX).map(peer).collect()
     }
@@ -209,6 +227,8 @@ impl Clocks {
                 .map(|(time, at)| self.described(peer.node, self.wall.check(time, at)))
         };
         *self.others.lock() = peers.iter().filter_map(seen).collect();
+        let lacking = peers.iter().filter(|peer| peer.lacks_space);
+        *self.lacking_space.lock() = lacking.map(|peer| peer.node).collect();
     }
 }
 
@@ -223,7 +243,7 @@ impl Peer {
             // After a pause of this process, a stale reply can arrive before the timer fires.
             Ok(Ok(reply)) if sent.elapsed() <= ANSWER_MAX => {
                 let (time, at) = (Timestamp(reply.get_ref().time_ms), sent + sent.elapsed() / 2);
-                self.reading = Some((time, at));
+                (self.reading, self.lacks_space) = (Some((time, at)), reply.get_ref().lacks_space);
                 Answer::Origin(wall.origin_of(time, at))
             }
             Ok(Err(status)) if status.code() == Code::Unimplemented => Answer::Unsupported,

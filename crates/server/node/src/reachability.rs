@@ -5,11 +5,12 @@
 //! check passes once per process: later trouble of one peer must not make all other nodes unavailable.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_broker::published_image::PublishedImage;
+use klamm_broker::space::{Level, Space};
 use klamm_metadata::Image;
 use klamm_metadata_records::id_bytes;
 use klamm_proto::reachability::v1::reachability_client::ReachabilityClient;
@@ -39,6 +40,8 @@ pub(super) struct Reachability {
     controllers: BTreeMap<NodeId, String>,
     dialer: Dialer,
     progress: Mutex<Progress>,
+    /// The disk of a dedicated controller.
+    space: OnceLock<Weak<Space>>,
 }
 
 #[derive(Default)]
@@ -59,7 +62,13 @@ impl Reachability {
             controllers,
             dialer,
             progress: Mutex::default(),
+            space: OnceLock::new(),
         })
+    }
+
+    /// Tells the peers from now on whether this disk is full.
+    pub fn report_disk(&self, space: &Arc<Space>) {
+        self.space.get_or_init(|| Arc::downgrade(space));
     }
 
     pub fn server(self: &Arc<Self>) -> ReachabilityServer<Reachability> {
@@ -204,8 +213,10 @@ impl reachability_server::Reachability for Reachability {
 
     async fn read_clock(&self, request: Request<ReadClockRequest>) -> Result<Response<ReadClockReply>, Status> {
         self.check_addressee(request.get_ref().peer_id)?;
+        let space = self.space.get().and_then(Weak::upgrade);
         Ok(Response::new(ReadClockReply {
             time_ms: system_time().0,
+            lacks_space: space.is_some_and(|space| space.level() >= Level::Full),
         }))
     }
 }

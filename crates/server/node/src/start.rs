@@ -325,6 +325,7 @@ impl Starting {
         let space = Space::open(Arc::new(RealDisk), &self.config.data_dir, self.config.space_config());
         let space = Arc::new(space.map_err(StartError::Space)?);
         space::keep(&space).map_err(StartError::Space)?;
+        self.reachability.report_disk(&space);
         Ok(space)
     }
 

@@ -1,4 +1,7 @@
-//! Reports an unfinished quorum recovery, set-aside records and full memory budgets, which DescribeConfigs shows.
+//! Reports an unfinished quorum recovery, set-aside records, full memory budgets and full disks of dedicated controllers,
+//! which DescribeConfigs shows.
+
+use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use klamm_types::counted;
@@ -25,7 +28,7 @@ impl Survey<'_> {
             let (id, resource) = (broker.id, ConfigResource::Broker(broker.id));
             requests.push(async move { (id, self.ask(self.admin.describe_configs(&resource)).await) });
         }
-        let (mut problems, mut is_held) = (Vec::new(), false);
+        let (mut problems, mut is_held, mut full_controllers) = (Vec::new(), false, BTreeSet::new());
         for (broker, entries) in join_all(requests).await {
             // Only users who may read a broker's settings learn about its files.
             let entries = entries.unwrap_or_default();
@@ -38,6 +41,8 @@ impl Survey<'_> {
             );
             let full = |entry: &ConfigEntry| super::memory::problem(broker, &entry.name, entry.value.as_deref()?);
             problems.extend(entries.iter().filter_map(full));
+            let controller = |entry: &ConfigEntry| entry.name.strip_prefix("klamm.full.controller.")?.parse::<i32>().ok();
+            full_controllers.extend(entries.iter().filter_map(controller));
             for (name, records) in KEPT {
                 if let Some(bytes) = value(name).and_then(|bytes| bytes.parse::<u64>().ok()) {
                     problems.push(warning(
@@ -47,6 +52,13 @@ impl Survey<'_> {
                 }
             }
         }
+        problems.extend(full_controllers.into_iter().map(|node| Problem {
+            area: ProblemArea::Disk,
+            name: None,
+            severity: Severity::Critical,
+            text: format!("the disk of node {node}, a dedicated controller, is full"),
+            advice: "free some space now, or that controller will stop".to_owned(),
+        }));
         if is_held {
             problems.extend(self.hold());
         }

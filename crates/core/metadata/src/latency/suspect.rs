@@ -24,6 +24,8 @@ pub(super) struct Rule {
     latency_min: Duration,
     /// The suspect is this many times as slow as the other brokers are among themselves.
     slowdown: u32,
+    /// The suspect is this much slower still. On a busy machine, brokers get unequal shares of the CPU.
+    margin: Duration,
     /// The only symptom that counts.
     symptom: Option<Symptom>,
 }
@@ -33,6 +35,7 @@ pub(super) const LASTING: Rule = Rule {
     slow_rounds: 5,
     latency_min: Duration::from_millis(100),
     slowdown: SLOWDOWN,
+    margin: Duration::from_millis(100),
     symptom: None,
 };
 
@@ -40,6 +43,7 @@ pub(super) const LASTING: Rule = Rule {
 pub(super) const LOSSY: Rule = Rule {
     rounds: 10,
     slowdown: 2 * SLOWDOWN,
+    margin: Duration::ZERO,
     symptom: Some(Symptom::Network),
     ..LASTING
 };
@@ -107,7 +111,7 @@ impl Window<'_> {
         let others_sync = others().map(|other| self.own(other, |own| own.sync)).max()?;
         let others_pause = others().map(|other| self.own(other, |own| Some(own.pause))).max()?;
         let usual = between_others.unwrap_or_default().max(others_sync).max(others_pause);
-        if latency < usual.saturating_mul(self.rule.slowdown) {
+        if latency.saturating_sub(self.rule.margin) < usual.saturating_mul(self.rule.slowdown) {
             return None;
         }
         let (sync, pause) = (

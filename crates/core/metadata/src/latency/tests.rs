@@ -113,7 +113,8 @@ fn the_broker_that_all_slow_cells_share_is_named() {
 #[test]
 fn shared_or_ambiguous_trouble_names_nobody() {
     let idle = [0; 3];
-    let cases: [(&str, Matrix, [u64; 3]); 7] = [
+    let cases: [(&str, Matrix, [u64; 3]); 8] = [
+        ("shared CPU", [[20, 30, 150], [25, 20, 150], [60, 60, 120]], [1, 1, 51]),
         (
             "all disks",
             [[300, 900, 400], [350, 800, 300], [300, 900, 300]],

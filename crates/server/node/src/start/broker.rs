@@ -56,20 +56,10 @@ impl Starting {
                 failure.send_replace(Some(error.to_string()));
             }
         });
-        let requests = controller_requests::carry(id, epoch.clone(), partitions.clone(), parts.controllers.clone());
-        tokio::spawn(requests);
-        let reports = DiskReports {
-            node: id,
-            epoch: epoch.clone(),
-            partitions: partitions.clone(),
-            published: parts.published.clone(),
-            controllers: parts.controllers.clone(),
-        };
-        reports.start(&self.config, self.failure.clone());
+        self.start_reports(&partitions, &parts, &epoch);
         partitions.start_tier(parts.controllers.clone(), parts.published.watch());
         let producer_ids = ProducerIds::start(id, epoch.clone(), parts.controllers.clone());
         let coordinators = self.start_coordinators(&partitions, &parts, &producer_ids);
-        tokio::spawn(suspects::carry(partitions.clone(), parts.client.clone()));
         let backend = NodeBackend {
             mirrors: Default::default(),
             clocks: Arc::clone(&self.clocks),
@@ -92,6 +82,22 @@ impl Starting {
             standing,
             goodbye: parking_lot::Mutex::new(Some(goodbye)),
         }
+    }
+
+    /// Starts the tasks that carry the partitions' requests, disk states and suspicions to the controller.
+    fn start_reports(&self, partitions: &Partitions, parts: &Parts, epoch: &watch::Receiver<BrokerEpoch>) {
+        let node = NodeId(self.config.node_id);
+        let requests = controller_requests::carry(node, epoch.clone(), partitions.clone(), parts.controllers.clone());
+        tokio::spawn(requests);
+        let reports = DiskReports {
+            node,
+            epoch: epoch.clone(),
+            partitions: partitions.clone(),
+            published: parts.published.clone(),
+            controllers: parts.controllers.clone(),
+        };
+        reports.start(&self.config, self.failure.clone());
+        tokio::spawn(suspects::carry(partitions.clone(), parts.client.clone()));
     }
 
     fn start_coordinators(&self, partitions: &Partitions, parts: &Parts, producer_ids: &ProducerIds) -> Coordinators {

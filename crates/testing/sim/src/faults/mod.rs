@@ -91,11 +91,13 @@ impl World {
             }
             What::MoveDirectory => self.move_directory(victim, self.partition_of(&fault), rng),
             What::FailDisk => self.fail_drive(victim, rng.below(self.plan.setup.disks as u64) as usize, lasts),
-            What::ClockJump => {
-                let hour = 3_600_000;
-                self.brokers[victim].wall_offset += rng.between(0, 2 * hour) as i64 - hour as i64;
-            }
+            What::ClockJump => self.jump_clock(victim, rng),
         }
+    }
+
+    fn jump_clock(&mut self, victim: usize, rng: &mut Rng) {
+        let hour = 3_600_000;
+        self.brokers[victim].wall_offset += rng.between(0, 2 * hour) as i64 - hour as i64;
     }
 
     fn victim(&self, fault: &Fault) -> usize {

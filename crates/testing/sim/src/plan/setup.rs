@@ -91,6 +91,8 @@ pub struct Setup {
     pub threads_max: usize,
 }
 
+const CHANGES_PER_MILLE: [(Change, u64); 3] = [(Change::Minimum, 300), (Change::Durability, 300), (Change::Unclean, 150)];
+
 impl Setup {
     pub fn draw(seed: u64, options: &Options) -> Setup {
         let mut setup = Setup::draw_cluster(seed, options);
@@ -126,11 +128,7 @@ impl Setup {
         let durability = [Durability::Replicated, Durability::Fsync, Durability::Fsync][rng.below(3) as usize];
         let min_insync_replicas = if rng.below(5) == 0 { 1 } else { 2 };
         let allows = |change| change != Change::Durability || options.durability_changes == Switch::On;
-        let changes: Vec<Change> = [
-            (Change::Minimum, 300),
-            (Change::Durability, 300),
-            (Change::Unclean, 150),
-        ]
+        let changes: Vec<Change> = CHANGES_PER_MILLE
         .into_iter()
         .filter(|&(change, per_mille)| rng.per_mille(per_mille) && allows(change))
         .map(|(change, _)| change)
