@@ -41,7 +41,8 @@ impl Survey<'_> {
             );
             let full = |entry: &ConfigEntry| super::memory::problem(broker, &entry.name, entry.value.as_deref()?);
             problems.extend(entries.iter().filter_map(full));
-            let controller = |entry: &ConfigEntry| entry.name.strip_prefix("klamm.full.controller.")?.parse::<i32>().ok();
+            let controller =
+                |entry: &ConfigEntry| entry.name.strip_prefix("klamm.full.controller.")?.parse::<i32>().ok();
             full_controllers.extend(entries.iter().filter_map(controller));
             for (name, records) in KEPT {
                 if let Some(bytes) = value(name).and_then(|bytes| bytes.parse::<u64>().ok()) {

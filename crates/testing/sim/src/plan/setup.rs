@@ -91,7 +91,11 @@ pub struct Setup {
     pub threads_max: usize,
 }
 
-const CHANGES_PER_MILLE: [(Change, u64); 3] = [(Change::Minimum, 300), (Change::Durability, 300), (Change::Unclean, 150)];
+const CHANGES_PER_MILLE: [(Change, u64); 3] = [
+    (Change::Minimum, 300),
+    (Change::Durability, 300),
+    (Change::Unclean, 150),
+];
 
 impl Setup {
     pub fn draw(seed: u64, options: &Options) -> Setup {
@@ -129,10 +133,10 @@ impl Setup {
         let min_insync_replicas = if rng.below(5) == 0 { 1 } else { 2 };
         let allows = |change| change != Change::Durability || options.durability_changes == Switch::On;
         let changes: Vec<Change> = CHANGES_PER_MILLE
-        .into_iter()
-        .filter(|&(change, per_mille)| rng.per_mille(per_mille) && allows(change))
-        .map(|(change, _)| change)
-        .collect();
+            .into_iter()
+            .filter(|&(change, per_mille)| rng.per_mille(per_mille) && allows(change))
+            .map(|(change, _)| change)
+            .collect();
         let is_fixed = changes.is_empty() || changes == [Change::Unclean];
         let partitions = rng.between(1, 3) as usize;
         let mirroring = is_on(options.mirroring, seed ^ 0x3130_0000, 125);
