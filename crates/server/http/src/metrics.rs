@@ -144,6 +144,7 @@ mod tests {
                 "klamm_backup_max_loss_seconds",
                 "klamm_backup_unverified_seconds",
                 "klamm_broker_scrub_age_seconds",
+                "klamm_broker_latency_seconds",
             ];
             let is_gauge = name.contains("oldest") || gauges.contains(&name);
             assert_eq!(

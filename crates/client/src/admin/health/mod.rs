@@ -75,9 +75,9 @@ impl ProblemArea {
 }
 
 impl Admin {
-    /// Offline disks, full memory budgets, damage, late backups, partitions with too few replicas, set-aside records, an unfinished recovery, stalled
-    /// queues, streams groups that are not ready, and failed mirrors, the worst first. Topics, groups and brokers that the
-    /// user may not describe are not checked.
+    /// Offline disks, full memory budgets, damage, late backups, partitions with too few replicas, set-aside records, an
+    /// unfinished recovery, stalled queues, streams groups that are not ready, and failed mirrors, the worst first. Topics,
+    /// groups and brokers that the user may not describe are not checked.
     ///
     /// ```no_run
     /// # async fn example(client: klamm_client::Client) -> Result<(), klamm_client::admin::AdminError> {

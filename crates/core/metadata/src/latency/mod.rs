@@ -31,7 +31,7 @@ use klamm_types::{Moment, NodeId, Waits};
 
 use capacity::Capacity;
 pub(crate) use flapping::find_flapping;
-use round::{OpenRound, Round};
+use round::{Cell, OpenRound, Round};
 pub use round::{microseconds, to_message};
 use suspect::{INTERMITTENT, LASTING, LOSSY};
 
@@ -118,12 +118,23 @@ impl Latencies {
             let waits: Waits = rounds.iter().filter_map(figure).collect();
             waits.typical().map(microseconds)
         };
+        let links = rounds.iter().flat_map(|round| round.cells.keys().copied());
+        let links: BTreeSet<Cell> = links
+            .filter(|cell| cell.involves(broker) && cell.leader != cell.replica)
+            .collect();
+        // A slow counterpart must not make this broker look slow.
+        let fastest = |is_leader: bool| {
+            let chosen = links.iter().filter(|cell| (cell.leader == broker) == is_leader);
+            chosen
+                .filter_map(|cell| typical(&|round| round.cells.get(cell).copied()))
+                .min()
+        };
         BrokerLatency {
             broker: broker.0,
             sync_us: typical(&|round| round.brokers.get(&broker)?.sync),
             pause_us: typical(&|round| Some(round.brokers.get(&broker)?.pause)).unwrap_or(0),
-            follower_us: typical(&|round| round.fastest(|cell| cell.replica == broker)),
-            leader_us: typical(&|round| round.fastest(|cell| cell.leader == broker)),
+            follower_us: fastest(false),
+            leader_us: fastest(true),
         }
     }
 

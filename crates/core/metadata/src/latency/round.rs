@@ -81,13 +81,6 @@ impl Round {
         let own = others.map(|(_, own)| own.pause.max(own.sync.unwrap_or_default()));
         cells.map(|(_, &latency)| latency).chain(own).max().unwrap_or_default()
     }
-
-    /// The lowest latency between two brokers among the chosen cells.
-    pub fn fastest(&self, is_chosen: impl Fn(Cell) -> bool) -> Option<Duration> {
-        let cells = self.cells.iter();
-        let chosen = cells.filter(|&(&cell, _)| cell.leader != cell.replica && is_chosen(cell));
-        chosen.map(|(_, &latency)| latency).min()
-    }
 }
 
 impl OpenRound {

@@ -179,3 +179,15 @@ fn a_busy_broker_is_slow_only_if_it_has_done_better() {
     let narrow = full_link([MB, MB, MB / 2]);
     assert_eq!(culprit([(5, &narrow)]), Some((3, Symptom::Network)));
 }
+
+#[test]
+fn a_slow_follower_does_not_taint_its_leaders_figure() {
+    let mut latencies = Latencies::default();
+    latencies.end_round(Moment(0), |_| true);
+    for (number, row) in (1..).zip([[3, 4, 900], [0, 0, 900], [0, 0, 900]]) {
+        latencies.report(NodeId(1), &second([row, [0; 3], [0; 3]], [2; 3])[&NodeId(1)]);
+        latencies.end_round(Moment(number * 1_000_000), |_| true);
+    }
+    let (leader, follower) = (latencies.figures(NodeId(1)), latencies.figures(NodeId(3)));
+    assert_eq!((leader.leader_us, follower.follower_us), (Some(3_800), Some(899_800)));
+}

@@ -29,8 +29,8 @@ pub trait LocalNode: Send + Sync {
         Vec::new()
     }
 
-    /// Resolves about once per second while this broker's data threads are blocked, and the controller has therefore
-    /// fenced or demoted it.
+    /// Resolves when this broker's clients should be disconnected, because its disk or its link holds up their requests
+    /// and other brokers have taken over.
     fn strands_clients(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::pending())
     }

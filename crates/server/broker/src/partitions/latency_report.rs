@@ -8,7 +8,7 @@ use klamm_metadata_records::requests::{LatencyReport, ReplicaLatency};
 
 use super::Partitions;
 
-/// A worker that has spent this long on one command counts as blocked.
+/// A worker that has spent this long on one command counts as blocked, and so does a flush.
 const BLOCKED_MIN: Duration = Duration::from_millis(500);
 /// Many tiny appends load a broker as much as a few large ones.
 const APPEND_COST_BYTES: u64 = 1 << 10;
@@ -44,10 +44,15 @@ impl LatencyReporter {
             waits: to_message(latency.waits),
             is_behind: latency.is_behind,
         });
+        let mut syncs = std::mem::take(&mut *shared.waits.syncs.lock());
+        // Otherwise a very slow disk would have no figure in most of the controller's rounds.
+        if let Some(unfinished) = self.partitions.oldest_flush().filter(|&age| age >= BLOCKED_MIN) {
+            syncs.add(unfinished);
+        }
         let (threads, blocked_threads) = self.threads();
         LatencyReport {
             replicas: replicas.collect(),
-            syncs: to_message(std::mem::take(&mut *shared.waits.syncs.lock())),
+            syncs: to_message(syncs),
             pause_us: microseconds(pause),
             stored_bytes: stored_bytes - std::mem::replace(&mut self.stored_bytes, stored_bytes),
             sent_bytes: sent_bytes - std::mem::replace(&mut self.sent_bytes, sent_bytes),

@@ -1,7 +1,7 @@
 //! Disconnects the clients of a broker whose data threads or link are blocked, once other brokers have taken over.
 //!
-//! A client with a request in flight would wait for its own timeout of 30 to 60 s. The data
-//! threads own the connections, so a task on another thread ends them.
+//! A client with a request in flight would wait for its own timeout of 30 to 60 s. The data threads own the
+//! connections, so a task on another thread ends them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
