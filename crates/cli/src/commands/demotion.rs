@@ -87,8 +87,8 @@ pub async fn undemote(common: &Common, broker: NodeId) -> Result<(), Failure> {
     output::print(common.output, &roles, |_| match before {
         Some(health) if health.demotion().is_none() => format!("broker {broker} was not demoted"),
         Some(health) if health.is_slow => format!(
-            "ended the demotion of broker {broker}, which is still slow; the controller will demote it again unless \
-             klamm.slow.broker.action is report"
+            "ended the demotion of broker {broker}, which was slow in the last seconds; if it still is, the controller \
+             will demote it again unless klamm.slow.broker.action is report"
         ),
         _ => format!("ended the demotion of broker {broker}, which gets its leaderships back once it is in sync"),
     })

@@ -60,7 +60,9 @@ fn a_slow_node_is_demoted_and_named() {
     act(&["slow", "3", "--delay", "900ms"]);
     until("the demotion", || {
         writeln!(input, "{}:value", keys.next().unwrap()).unwrap();
-        roles(&dev) == (0, 0)
+        let described = dev.klamm(&["--output", "json", "cluster", "describe"]).json();
+        let broker = &described["brokers"][2];
+        broker["demoted"] == true && broker["slow"] == true && roles(&dev) == (0, 0)
     });
     let report = dev.klamm(&["doctor"]).stdout;
     let named: Vec<&str> = report.lines().filter(|line| line.contains(" is slow: ")).collect();
@@ -74,7 +76,7 @@ fn a_slow_node_is_demoted_and_named() {
         "{top}"
     );
     let why = klamm(&["topic", "why", "orders", "--in", place]).good();
-    assert!(why.contains("broker 3 is holding up the other brokers"), "{why}");
+    assert!(why.contains("now: broker 3 is slow: its syncs take "), "{why}");
     let http = |node| address(folder.path(), node, "http");
     let metrics = samples(&http(1));
     let series = "klamm_cluster_demoted_broker{broker=\"3\",scope=\"replicas\",by=\"controller\"}";

@@ -151,7 +151,8 @@ fn demotions_lose_no_records() {
         demotions: Some(Switch::On),
         ..Options::default()
     };
-    for outcome in outcomes(0..3, options) {
+    // A disk is freed, a demoted broker's directory is drained, and a directory fails while its replica's move commits.
+    for outcome in outcomes([860_108, 860_310, 860_788].into_iter(), options) {
         assert_eq!(
             outcome.violation, None,
             "seed {} with --demotions on",

@@ -47,13 +47,17 @@ impl JumpWatch {
     pub fn observe(&mut self, origin: Timestamp, now: Timestamp) -> Option<Jump> {
         let before = self.origin.replace(origin).unwrap_or(origin);
         let step_ms = origin.0.saturating_sub(before.0);
-        if step_ms.saturating_abs() > self.step_max_ms {
+        // A clock that was set back while the node was stopped has stepped at least this far.
+        let unseen_ms = self.jump.map_or(0, |jump| now.0.saturating_sub(jump.seen.0).min(0));
+        if let Some(step_ms) = [step_ms, unseen_ms]
+            .into_iter()
+            .find(|ms| ms.saturating_abs() > self.step_max_ms)
+        {
             self.jump = Some(self.after_step(step_ms, now));
         }
         self.jump = self.jump.filter(|jump| {
-            let was_set_back_while_stopped = later(now, self.step_max_ms) < jump.seen;
             let left_ms = jump.ends.0.saturating_sub(now.0);
-            jump.size_ms > self.step_max_ms && left_ms > 0 && self.delay_max_ms > 0 && !was_set_back_while_stopped
+            jump.size_ms > self.step_max_ms && left_ms > 0 && self.delay_max_ms > 0
         });
         self.jump
     }
@@ -117,12 +121,13 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_keeps_the_delay_unless_the_clock_was_set_back() {
+    fn a_restart_keeps_the_delay_unless_the_clock_was_corrected() {
         let mut watch = JumpWatch::new(10, 100, None);
         delays(&mut watch, &[(0, 0), (0, 900)]);
         let restarted = |readings: &[(i64, i64)]| delays(&mut JumpWatch::new(10, 100, watch.jump), readings);
         assert_eq!(restarted(&[(0, 940), (1, 40)]), [60, 0]);
-        assert_eq!(restarted(&[(0, 40)]), [0]);
+        assert_eq!(restarted(&[(0, 5)]), [0]);
+        assert_eq!(restarted(&[(0, 800), (1, 800)]), [100, 99]);
         assert_eq!(restarted(&[(0, 1000)]), [0]);
     }
 }

@@ -25,6 +25,8 @@ use crate::image::Image;
 use crate::latency::{Latencies, find_flapping};
 
 const PROBATION_MAX: Duration = Duration::from_secs(3600);
+/// Two sick brokers that each look healthy while they are demoted must not take turns for ever.
+const SWAP_RELAPSES_MAX: u32 = 3;
 /// Long enough for a relapse to show before more leaderships return.
 const RETURN_INTERVAL: Duration = Duration::from_secs(8);
 /// Leaderships that have not returned by then are left to the periodic balancing.
@@ -107,21 +109,22 @@ impl SlowBrokers {
         if !std::mem::take(&mut self.has_new_round) {
             return;
         }
-        let finding = self.finding.take();
-        if let (Some(slow), SlowBrokerAction::Demote(scope)) = (&finding, overlay.image().slow_broker_action()) {
-            self.act(overlay, slow, scope);
-        }
         let brokers = overlay.image().brokers().iter();
         let marks: Vec<Demotion> = brokers.filter_map(|(_, state)| state.demotion.clone()).collect();
         let is_registered = |broker: &NodeId| overlay.image().broker(*broker).is_some();
         self.healthy_since.retain(|broker, _| is_registered(broker));
         self.ended_at_ms.retain(|broker, _| is_registered(broker));
         for mark in marks {
-            let is_found = finding.as_ref().is_some_and(|slow| slow.broker == mark.broker);
+            let is_found = self.finding.as_ref().is_some_and(|slow| slow.broker == mark.broker);
             if is_found && let Some(since) = self.healthy_since.get_mut(&NodeId(mark.broker)) {
                 *since = step.now.moment;
             }
             self.follow_demotion(step, overlay, &mark);
+        }
+        if let (Some(slow), SlowBrokerAction::Demote(scope)) =
+            (self.finding.take(), overlay.image().slow_broker_action())
+        {
+            self.act(overlay, &slow, scope);
         }
         self.return_leaders(step, overlay);
     }
@@ -131,9 +134,28 @@ impl SlowBrokers {
             return;
         }
         let broker = NodeId(slow.broker);
+        self.make_way(overlay, broker);
         if may_demote(overlay.image(), broker, scope) {
             tracing::warn!(%broker, evidence = slow.evidence, "demoting a slow broker");
             decide::demote_slow(overlay, slow, scope, self.latencies.distant_from(broker));
+        }
+    }
+
+    /// Ends the probation of a broker that looks healthy, because only one broker can be demoted and `slow` needs it more.
+    fn make_way(&mut self, overlay: &mut Overlay, slow: NodeId) {
+        let image = overlay.image();
+        let has_recovered = |&broker: &NodeId| {
+            let mark = image
+                .demotion(broker)
+                .filter(|mark| mark.automatic() != DemotionScope::None);
+            mark.is_some_and(|mark| mark.relapses < SWAP_RELAPSES_MAX && !mark.is_behind)
+                && broker != slow
+                && image.is_alive(broker)
+                && !self.latencies.is_still_slow(broker)
+        };
+        if let Some(broker) = image.brokers().keys().copied().find(has_recovered) {
+            decide::end_probation(overlay, broker, &format!("broker {slow} is slow instead"));
+            self.latencies.restart();
         }
     }
 
@@ -173,6 +195,9 @@ impl SlowBrokers {
     fn begin_return(&mut self, step: &Step<'_>, mark: &Demotion) {
         let cause = mark.decision.as_ref().map(|decision| decision.cause());
         let moves_max = if cause == Some(Cause::OperatorUndemotion) {
+            // The recent rounds may predate a repair.
+            self.latencies.restart();
+            self.finding = None;
             step.settings.balance_moves_max
         } else {
             usize::from(step.image.cluster_config().auto_leader_rebalance_enable)

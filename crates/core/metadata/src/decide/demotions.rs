@@ -96,6 +96,14 @@ pub(crate) fn end_probation_stage(overlay: &mut Overlay, broker: NodeId, evidenc
     });
 }
 
+pub(crate) fn end_probation(overlay: &mut Overlay, broker: NodeId, evidence: &str) {
+    let now = overlay.now().0;
+    change(overlay, broker, Why::new(Cause::Recovered, evidence), |mark| {
+        (mark.is_recovering, mark.changed_at_ms) = (false, now);
+        mark.set_automatic(DemotionScope::None);
+    });
+}
+
 pub(crate) fn note_behind(overlay: &mut Overlay, broker: NodeId, is_behind: bool) {
     let outdated = overlay
         .image()

@@ -114,8 +114,10 @@ fn commit(overlay: &mut Overlay, key: TopicPartition, broker: NodeId, target: Di
     let why = Why::new(Cause::DirectoryChanged, "").about(broker);
     // State that lives for one leader epoch, such as the locks of share groups, stays behind with the old copy.
     let leads = state.is_some_and(|state| state.leader == Some(broker));
+    // Such a replica starts empty if its old directory has just failed, so the leader must forget how far it reached.
+    let is_dispensable = state.is_some_and(|state| state.leader.is_some() && !state.is_complete(broker));
     relocate(overlay, key, (broker, target.directory), why, |draft| {
-        draft.new_epoch = leads
+        draft.new_epoch = leads || is_dispensable
     });
     Ok(())
 }

@@ -46,7 +46,7 @@ pub use brokers::{Fence, fence, unfence};
 pub use cluster::{Elected, Ended, announce, bootstrap, record_first_level};
 pub(crate) use contenders::end_wait;
 pub use deleted::{purge_expired, purge_surplus};
-pub(crate) use demotions::{demote_slow, end_probation_stage, note_behind, return_leaders};
+pub(crate) use demotions::{demote_slow, end_probation, end_probation_stage, note_behind, return_leaders};
 pub use elections::{Balance, balance_leaders};
 pub use overlay::Overlay;
 pub(crate) use overlay::mix;

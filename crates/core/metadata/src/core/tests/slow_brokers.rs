@@ -129,12 +129,29 @@ fn an_operator_ends_a_demotion_at_once() {
 }
 
 #[test]
-fn only_one_broker_is_demoted() {
+fn a_recovered_broker_makes_way_for_a_slow_one_but_not_for_ever() {
     let mut shell = cluster();
-    until(&mut shell, &slow_disk(SICK, 600), scope_is(DemotionScope::Replicas));
-    pass(&mut shell, 40, &slow_disk(NodeId(2), 600));
-    assert_eq!(named(&shell), Some((2, Symptom::Disk)));
-    assert!(!shell.controller.image().is_demoted(NodeId(2)));
+    let demoted = [3, 2, 3, 2, 3, 2, 3, 2].map(|broker| {
+        pass(&mut shell, 12, &slow_disk(NodeId(broker), 400));
+        assert_eq!(named(&shell), Some((broker, Symptom::Disk)));
+        let demoted = Vec::from_iter((1..=3).filter(|&id| shell.controller.image().is_demoted(NodeId(id))));
+        assert_eq!(demoted.len(), 1);
+        demoted[0]
+    });
+    assert_eq!(demoted, [3, 2, 3, 2, 3, 2, 3, 3]);
+}
+
+#[test]
+fn only_new_evidence_overrules_an_operator() {
+    let (mut shell, slow) = (cluster(), slow_disk(SICK, 600));
+    pass(&mut shell, 30, &slow);
+    shell.run("request set broker:3 klamm.demoted=-");
+    pass(&mut shell, 10, &healthy());
+    assert_eq!(
+        (shell.controller.image().is_demoted(SICK), named(&shell)),
+        (false, None)
+    );
+    assert_eq!(until(&mut shell, &slow, scope_is(DemotionScope::Replicas)), 5);
 }
 
 #[test]
