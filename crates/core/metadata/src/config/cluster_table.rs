@@ -268,7 +268,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         "5000",
         Bounds::ValueOrRange(-1, 1000, INT),
         "How far a demoted replica outside the ISR may lag before producers are slowed to its pace. If another replica \
-         fails, writes pause for about this long at most. With -1, the lag and that pause have no bound.",
+         fails, writes pause until the demoted one has caught up. With -1, the lag and that pause have no bound.",
     ),
     cluster(
         ELECTION_WAIT,
