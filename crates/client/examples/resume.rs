@@ -85,11 +85,11 @@ async fn main() -> anyhow::Result<()> {
     let path = PathBuf::from(path);
     let counts = Counts::load(&path)?;
     let client = Client::builder(bootstrap).connect().await?;
-    let mut consumer = client
+    let (mut consumer, tracker) = client
         .consumer_builder()
         .group(group)
         .offset_reset(OffsetReset::Earliest)
-        .build();
+        .build_tracked();
     consumer.on_rebalance(FromCounts(counts.clone()));
     consumer.subscribe([topic.as_str()])?;
     loop {
@@ -108,6 +108,7 @@ async fn main() -> anyhow::Result<()> {
             }
         });
         counts.save(&path)?;
+        records.iter().for_each(|record| tracker.mark_done(record));
         println!("{} more records", records.len());
     }
     consumer.close().await?;

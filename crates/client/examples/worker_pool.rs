@@ -5,8 +5,8 @@
 //! cargo run --example worker_pool -- 127.0.0.1:9092 orders billing 3 [classic|consumer]
 //! ```
 //!
-//! Each worker commits after it has processed the records of a poll. So each record is processed at least once, and
-//! again if the worker dies between processing and commit. Ctrl-C leaves the group cleanly.
+//! Each worker marks a record as done after processing it. So each record is processed at least once, and again if
+//! the worker dies before its next commit. Ctrl-C leaves the group cleanly.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ async fn work(
     worker: usize,
     mut stop: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
-    let mut consumer = builder.build();
+    let (mut consumer, tracker) = builder.build_tracked();
     consumer.on_rebalance(Report { worker });
     consumer.subscribe([topic])?;
     loop {
@@ -62,11 +62,7 @@ async fn work(
                 "worker {worker}: {}-{} at {}",
                 record.topic, record.partition, record.offset
             );
-        }
-        match consumer.commit().await {
-            // The next poll takes part in the rebalance; partitions that we keep are committed after it.
-            Err(failure) if failure.is_retriable() => println!("worker {worker}: {failure}"),
-            outcome => outcome?,
+            tracker.mark_done(&record);
         }
     }
     consumer.close().await?;
@@ -89,8 +85,7 @@ async fn main() -> anyhow::Result<()> {
         .consumer_builder()
         .group(group)
         .group_protocol(group_protocol)
-        .offset_reset(OffsetReset::Earliest)
-        .auto_commit_interval(None);
+        .offset_reset(OffsetReset::Earliest);
     let (tell, stop) = watch::channel(false);
     let count: usize = workers.parse().context("invalid number of workers")?;
     let work = |worker| tokio::spawn(work(builder.clone(), topic.clone(), worker, stop.clone()));

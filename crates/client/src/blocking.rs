@@ -10,10 +10,14 @@
 //! let producer = client.producer(client.producer_builder())?;
 //! let delivery = producer.send(ProducerRecord::to("orders").value("one apple"))?;
 //! println!("stored at offset {}", delivery.wait()?.offset);
+//! producer.try_close()?;
 //!
-//! let mut consumer = client.consumer(client.consumer_builder().group("billing").offset_reset(OffsetReset::Earliest));
+//! let builder = client.consumer_builder().group("billing").offset_reset(OffsetReset::Earliest);
+//! let (mut consumer, tracker) = client.tracked_consumer(builder);
 //! consumer.subscribe(["orders"])?;
-//! println!("{:?}", consumer.recv()?.value);
+//! let order = consumer.recv()?;
+//! println!("{:?}", order.value);
+//! tracker.mark_done(&order);
 //! consumer.close()?;
 //! # Ok(())
 //! # }
@@ -26,12 +30,14 @@ use std::time::Duration;
 use tokio::runtime::{Handle, Runtime};
 
 use crate::{
-    ClientBuilder, CommitError, ConsumeError, ConsumerBuilder, ConsumerRecord, Delivery, DeliveryFuture, MetadataError,
-    ProduceError, ProducerBuilder, ProducerConfigError, ProducerRecord, ProducerStatistics, SendError, background,
+    ClientBuilder, CommitError, ConsumeError, ConsumerBuilder, ConsumerRecord, Delivery, DeliveryFuture, FlushError,
+    MetadataError, OffsetTracker, ProduceError, ProducerBuilder, ProducerConfigError, ProducerRecord,
+    ProducerStatistics, SendError, background,
 };
 
 /// A runtime that may be dropped anywhere. Dropping a plain runtime panics in async code.
-struct Worker {
+#[derive(Debug)]
+pub(crate) struct Worker {
     handle: Handle,
     runtime: Option<Runtime>,
 }
@@ -68,7 +74,7 @@ impl StartError {
 }
 
 /// Dereferences to the async [`crate::Client`], which has the builders and `admin`.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Client {
     client: crate::Client,
     worker: Arc<Worker>,
@@ -84,6 +90,7 @@ impl Client {
             runtime: Some(runtime),
         });
         let client = worker.handle.block_on(builder.connect()).map_err(StartError::Connect)?;
+        client.keep_alive(&worker);
         Ok(Client { client, worker })
     }
 
@@ -97,6 +104,14 @@ impl Client {
         })
     }
 
+    /// The blocking form of [`ConsumerBuilder::build_tracked`].
+    pub fn tracked_consumer(&self, builder: ConsumerBuilder) -> (Consumer, OffsetTracker) {
+        let (consumer, tracker) = self.block_on(async { builder.build_tracked() });
+        let worker = Arc::clone(&self.worker);
+        (Consumer { consumer, worker }, tracker)
+    }
+
+    /// The blocking form of [`ConsumerBuilder::build`]. In a group, prefer [`tracked_consumer`](Self::tracked_consumer).
     pub fn consumer(&self, builder: ConsumerBuilder) -> Consumer {
         Consumer {
             consumer: self.block_on(async { builder.build() }),
@@ -118,7 +133,8 @@ impl Deref for Client {
     }
 }
 
-/// The blocking form of [`crate::Producer`], whose methods have the details. Threads can share it.
+/// The blocking form of [`crate::Producer`], whose methods have the details. Give each thread a clone.
+#[derive(Clone, Debug)]
 pub struct Producer {
     producer: crate::Producer,
     worker: Arc<Worker>,
@@ -137,6 +153,21 @@ impl Producer {
         })
     }
 
+    /// # Errors
+    /// Records have failed since this clone's last call.
+    pub fn try_flush(&self) -> Result<(), FlushError> {
+        self.worker.handle.block_on(self.producer.try_flush())
+    }
+
+    /// Delivers all accepted records, and stops the producer. Dropping the last clone fails the records instead.
+    ///
+    /// # Errors
+    /// As for [`try_flush`](Self::try_flush).
+    pub fn try_close(&self) -> Result<(), FlushError> {
+        self.worker.handle.block_on(self.producer.try_close())
+    }
+
+    /// Prefer [`try_flush`](Self::try_flush), which also reports failed records.
     pub fn flush(&self) {
         self.worker.handle.block_on(self.producer.flush());
     }
@@ -145,13 +176,14 @@ impl Producer {
         self.producer.statistics()
     }
 
-    /// Delivers all accepted records. Dropping the producer fails them instead.
+    /// Prefer [`try_close`](Self::try_close), which also reports failed records.
     pub fn close(self) {
         self.worker.handle.block_on(self.producer.close());
     }
 }
 
 /// A record on its way. Dropping this value does not stop the delivery.
+#[derive(Debug)]
 #[must_use = "a record can fail after it was queued; call `wait` to find out"]
 pub struct PendingDelivery {
     delivery: DeliveryFuture,
@@ -168,6 +200,7 @@ impl PendingDelivery {
 
 /// The blocking form of [`crate::Consumer`], whose methods have the details. It dereferences to that type for the
 /// methods that never wait, such as `subscribe` and `seek`.
+#[derive(Debug)]
 pub struct Consumer {
     consumer: crate::Consumer,
     worker: Arc<Worker>,

@@ -96,20 +96,18 @@ impl ClientBuilder {
     /// Creates the client, and waits until a broker has sent the cluster metadata.
     ///
     /// # Errors
-    /// As for [`Client::connect_with`].
+    /// As for [`start`](Self::start), or no broker answered within `api_timeout`. The call fails at once if the brokers refuse
+    /// the login, or if one side does not accept the other's certificate.
     pub async fn connect(self) -> Result<Client, MetadataError> {
         let client = self.start()?;
         client.known_cluster().await?;
         Ok(client)
     }
 
-    /// Creates the client without waiting for the cluster.
+    /// Creates the client without waiting for the cluster. The first operations wait instead.
     ///
     /// # Errors
-    /// As for [`Client::start_with`].
-    ///
-    /// # Panics
-    /// Outside a tokio runtime.
+    /// The bootstrap list is empty or malformed, or a file that `security` names can't be used.
     pub fn start(self) -> Result<Client, MetadataError> {
         Client::start_pinned(self.config, self.security, !self.follows_other_cluster)
     }

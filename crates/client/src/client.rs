@@ -1,7 +1,8 @@
 //! The client: settings, metadata, short requests and a clock, shared by producers, consumers and `Admin`.
 
-use std::sync::Arc;
+use std::fmt;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
@@ -12,23 +13,21 @@ use tokio::task::JoinHandle;
 
 use crate::admin::Admin;
 use crate::background;
-use crate::builder::ClientBuilder;
+use crate::blocking::Worker;
 pub use crate::config::ClientConfig;
-use crate::consumer::{Consumer, ConsumerConfig};
 use crate::error::{ConnectError, MetadataError, RequestError, SecurityError, code_from_wire};
-use crate::metadata::{Broker, Cluster, Interest, Keeper, LeaderHint, Topic};
+use crate::metadata::{Broker, Cluster, Creation, Interest, Keeper, LeaderHint, Topic};
 use crate::net::connector::Connector;
 use crate::net::race::{BROKER_HEDGE_DELAY, ask_in_turn};
 use crate::net::{Connection, Dialer, HostPort, Pool, address};
-use crate::producer::{
-    Producer, ProducerConfig, ProducerConfigError, TransactionError, TransactionalProducer, TransactionalProducerConfig,
-};
+use crate::runtime;
 use crate::security::Security;
 use crate::statistics::ClientStatistics;
 
 /// A client of one cluster. Cheap to clone: all clones share their connections and the cluster metadata.
 ///
-/// Needs a tokio runtime. Connections close when the last clone, producer and consumer are dropped.
+/// Background tasks run on the caller's tokio runtime, which needs its I/O and time drivers. Without a runtime, they run on
+/// threads of the library. Connections close when the last clone, producer and consumer are dropped.
 ///
 /// ```
 /// use klamm_client::Client;
@@ -59,6 +58,16 @@ struct Inner {
     keeper: Arc<Keeper>,
     keeper_task: JoinHandle<()>,
     started: Instant,
+    /// The runtime of a blocking client, which must outlive every producer and consumer.
+    worker: OnceLock<Arc<Worker>>,
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client")
+            .field("config", self.config())
+            .finish_non_exhaustive()
+    }
 }
 
 impl Drop for Inner {
@@ -68,55 +77,6 @@ impl Drop for Inner {
 }
 
 impl Client {
-    /// Connects to a cluster in plain text. Returns when a broker has sent the cluster metadata.
-    ///
-    /// # Errors
-    /// The bootstrap list is empty or malformed, or no broker answered within `api_timeout`.
-    pub async fn connect(config: ClientConfig) -> Result<Client, MetadataError> {
-        Client::connect_with(config, Security::default()).await
-    }
-
-    /// Like [`Client::connect`], with TLS or a login, or both.
-    ///
-    /// ```no_run
-    /// use klamm_client::{Client, ClientConfig, Security};
-    ///
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let security = Security::from_properties(&std::fs::read_to_string("client.properties")?)?;
-    /// let client = Client::connect_with(ClientConfig::new("kafka-1.example:9093"), security).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// As for [`Client::connect`], and at once if a file can't be used, the brokers refuse the login, or one side does not
-    /// accept the other's certificate.
-    pub async fn connect_with(config: ClientConfig, security: Security) -> Result<Client, MetadataError> {
-        ClientBuilder::from(config).security(security).connect().await
-    }
-
-    /// Creates a client without waiting for the cluster. The first operations wait instead.
-    ///
-    /// # Errors
-    /// The bootstrap list is empty or malformed.
-    ///
-    /// # Panics
-    /// Outside a tokio runtime.
-    pub fn start(config: ClientConfig) -> Result<Client, MetadataError> {
-        Client::start_with(config, Security::default())
-    }
-
-    /// Like [`Client::start`], with TLS or a login, or both. Reads the files that `security` names.
-    ///
-    /// # Errors
-    /// The bootstrap list is empty or malformed, or a file can't be used.
-    ///
-    /// # Panics
-    /// Outside a tokio runtime.
-    pub fn start_with(config: ClientConfig, security: Security) -> Result<Client, MetadataError> {
-        Client::start_pinned(config, security, true)
-    }
-
     /// With `pins_cluster`, the client stays with the first cluster that answers.
     pub(crate) fn start_pinned(
         config: ClientConfig,
@@ -167,7 +127,7 @@ impl Client {
             pins_cluster,
         );
         let keeper = Arc::new(keeper);
-        let keeper_task = tokio::spawn(Arc::clone(&keeper).run());
+        let keeper_task = runtime::spawn(Arc::clone(&keeper).run());
         let inner = Inner {
             config,
             bootstrap,
@@ -176,66 +136,12 @@ impl Client {
             keeper,
             keeper_task,
             started: Instant::now(),
+            worker: OnceLock::new(),
         };
         Client {
             inner: Arc::new(inner),
             is_in_background: false,
         }
-    }
-
-    /// Creates a producer.
-    ///
-    /// # Errors
-    /// The settings are out of range or contradict each other.
-    ///
-    /// # Panics
-    /// Outside a tokio runtime.
-    pub fn producer(&self, config: ProducerConfig) -> Result<Producer, ProducerConfigError> {
-        Producer::start(self.clone(), config)
-    }
-
-    /// Creates a producer that writes in transactions. Aborts what an earlier producer with the same transactional id has
-    /// left open, and fences that producer. Read the group's committed offsets only after this.
-    ///
-    /// # Errors
-    /// The settings are invalid, the cluster refuses the producer, or no coordinator answered within `api_timeout`.
-    pub async fn transactional_producer(
-        &self,
-        config: TransactionalProducerConfig,
-    ) -> Result<TransactionalProducer, TransactionError> {
-        TransactionalProducer::start(self.clone(), config).await
-    }
-
-    /// Creates a consumer without assigned partitions.
-    ///
-    /// # Panics
-    /// Outside a tokio runtime.
-    pub fn consumer(&self, config: ConsumerConfig) -> Consumer {
-        Consumer::start(self.clone(), config, None)
-    }
-
-    /// Like [`Client::consumer`], with Kafka's `client.rack`. If the brokers have a rack-aware `replica.selector.class`,
-    /// the consumer fetches from in-sync replicas in `rack`. When such a replica fails, the consumer continues at the
-    /// same offset on the leader. An empty string means no rack. `rack` overrides the group's `client_rack`.
-    ///
-    /// ```
-    /// # tokio::runtime::Runtime::new()?.block_on(async {
-    /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
-    /// use klamm_client::Start;
-    ///
-    /// let mut consumer = client.consumer_builder().rack("zone-b").build();
-    /// consumer.assign_topic("orders", Start::Earliest).await?;
-    /// # cluster.stop().await;
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// # })?;
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    ///
-    /// # Panics
-    /// Outside a tokio runtime.
-    pub fn consumer_in_rack(&self, config: ConsumerConfig, rack: &str) -> Consumer {
-        Consumer::start(self.clone(), config, Some(rack))
     }
 
     /// Administration of topics, settings, groups and the cluster.
@@ -284,17 +190,24 @@ impl Client {
     /// # Errors
     /// As for [`Client::topic`].
     pub async fn topic_within(&self, name: &str, timeout: Duration) -> Result<Arc<Topic>, MetadataError> {
-        let topic = self.wait_for_topic(name, timeout).await?;
+        let topic = self.wait_for_topic(name, timeout, Creation::Allowed).await?;
         self.inner.keeper.pin(name);
         Ok(topic)
     }
 
     /// Like [`Client::topic_within`], for a caller with an [`Interest`] of its own.
-    pub(crate) async fn wait_for_topic(&self, name: &str, timeout: Duration) -> Result<Arc<Topic>, MetadataError> {
+    pub(crate) async fn wait_for_topic(
+        &self,
+        name: &str,
+        timeout: Duration,
+        creation: Creation,
+    ) -> Result<Arc<Topic>, MetadataError> {
         let mut interest = self.interest();
-        interest.add_or_create(&Arc::from(name));
+        interest.add_with(&Arc::from(name), creation);
         let found = self.inner.keeper.wait_for(timeout, |cluster| {
-            self.inner.keeper.allow_creation(name);
+            if creation == Creation::Allowed {
+                self.inner.keeper.allow_creation(name);
+            }
             let topic = cluster.topics.get(name)?;
             match topic.error {
                 None => Some(Ok(Arc::clone(topic))),
@@ -325,6 +238,10 @@ impl Client {
         Ok(self.cluster())
     }
 
+    pub(crate) fn keep_alive(&self, worker: &Arc<Worker>) {
+        self.inner.worker.get_or_init(|| Arc::clone(worker));
+    }
+
     pub(crate) fn interest(&self) -> Interest {
         Interest::new(Arc::clone(&self.inner.keeper))
     }
@@ -351,7 +268,7 @@ impl Client {
     pub(crate) fn spawn<T: Send + 'static>(&self, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
         match self.is_in_background.then(background::runtime).flatten() {
             Some(runtime) => runtime.spawn(task),
-            None => tokio::spawn(task),
+            None => runtime::spawn(task),
         }
     }
 
@@ -380,7 +297,7 @@ impl Client {
     /// Sleeps until this moment, or for ever.
     pub(crate) async fn sleep_until(&self, moment: Option<Moment>) {
         match moment {
-            Some(at) => tokio::time::sleep_until(self.instant(at).into()).await,
+            Some(at) => runtime::sleep_until(self.instant(at).into()).await,
             None => std::future::pending().await,
         }
     }

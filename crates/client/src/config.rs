@@ -2,19 +2,7 @@
 
 use std::time::Duration;
 
-/// Settings of a [`Client`](crate::Client). Start with [`ClientConfig::new`] and change what you need.
-///
-/// ```
-/// use std::time::Duration;
-/// use klamm_client::ClientConfig;
-///
-/// let config = ClientConfig {
-///     client_id: "billing".to_owned(),
-///     request_timeout: Duration::from_secs(5),
-///     ..ClientConfig::new("localhost:9092,localhost:9093")
-/// };
-/// assert_eq!(config.retry_backoff, Duration::from_millis(20));
-/// ```
+/// Settings of a [`Client`](crate::Client). Set them with a [`ClientBuilder`](crate::ClientBuilder).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientConfig {
     /// Brokers to contact first: `host:port`, separated by commas. The default port is 9092. One reachable broker is

@@ -9,6 +9,7 @@
 //! * [`TransactionalProducer`]: the same in transactions, which also commit offsets of groups.
 //! * [`Consumer`]: reads partitions and prefetches within a memory limit. The program assigns partitions, or a consumer
 //!   group shares them, by either of Kafka's group protocols, and commits its offsets.
+//! * [`OffsetTracker`]: lets any task mark a consumer's records as done.
 //! * [`QueueConsumer`]: takes records from a share group, and acknowledges each record separately.
 //! * [`RetryingConsumer`]: calls a function for each record, retries, and writes dead letters.
 //! * [`admin::Admin`]: topics, settings, offsets, groups, transactions, users, ACLs, the cluster and its
@@ -21,7 +22,7 @@
 //! When a broker fails, the client asks the other brokers every 20 ms for the new leaders of its partitions and skips
 //! brokers that don't answer. Producing and fetching then continue there. Unacknowledged batches are sent again in
 //! order, with the same sequence numbers, so that none is written twice.
-#![warn(unnameable_types)]
+#![warn(missing_debug_implementations, unnameable_types)]
 
 // The body of an `async fn` is compiled again in each crate that awaits it. Large futures are therefore built by
 // non-generic `#[inline(never)]` functions that return a `BoxFuture`. None of these functions runs once per record.
@@ -35,6 +36,8 @@ mod config;
 mod consumer;
 mod dead_letters;
 mod error;
+mod from_configs;
+mod log_limit;
 mod metadata;
 mod net;
 mod other_ports;
@@ -42,6 +45,7 @@ mod producer;
 mod properties;
 mod queue;
 mod raw;
+mod runtime;
 #[cfg(feature = "schemas")]
 pub mod schemas;
 mod security;
@@ -57,7 +61,7 @@ pub use client::{Client, ClientConfig};
 pub use consumer::{
     Assigned, Assignor, CommitError, CommittedOffset, ConsumeError, Consumer, ConsumerBuilder, ConsumerConfig,
     ConsumerRecord, FetchedRecords, GroupConfig, GroupError, GroupMembership, GroupProtocol, IsolationLevel, Obstacle,
-    OffsetReset, PendingCommit, RebalanceListener, Revoked, Start, TopicPartition,
+    OffsetReset, OffsetTracker, PendingCommit, RebalanceListener, Revoked, Start, TopicPartition,
 };
 pub use dead_letters::{
     DeadLetter, DeadLetterKind, Failure, ProcessError, Replays, RetryConfig, RetrySetupError, RetryingConsumer,
@@ -104,3 +108,5 @@ impl UnwindSafe for FencingProducer {}
 impl RefUnwindSafe for FencingProducer {}
 impl UnwindSafe for Consumer {}
 impl RefUnwindSafe for Consumer {}
+impl UnwindSafe for OffsetTracker {}
+impl RefUnwindSafe for OffsetTracker {}

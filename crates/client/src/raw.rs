@@ -1,5 +1,6 @@
 //! Sends requests that the caller builds, for mirroring. Nothing is retried, and no metadata is cached.
 
+use std::fmt;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -17,8 +18,20 @@ pub struct RawConnection {
     timeout: Duration,
 }
 
+impl fmt::Debug for RawConnection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RawConnection").finish_non_exhaustive()
+    }
+}
+
 /// An undecoded response.
 pub struct RawReply(Reply);
+
+impl fmt::Debug for RawReply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RawReply").finish_non_exhaustive()
+    }
+}
 
 impl Client {
     /// Opens a new connection with this client's security settings, so that a waiting fetch delays no other request.

@@ -41,6 +41,8 @@ pub struct ConsumerStatistics {
     pub buffered_bytes: usize,
     /// How often the group has given this consumer an assignment.
     pub assignments: u64,
+    /// The records that wait for [`OffsetTracker::mark_done`](crate::OffsetTracker::mark_done).
+    pub unfinished_records: usize,
     pub partitions: BTreeMap<TopicPartition, PartitionStatistics>,
 }
 

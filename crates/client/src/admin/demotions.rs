@@ -7,9 +7,9 @@ use futures_util::stream::FuturesUnordered;
 use klamm_types::NodeId;
 use klamm_wire::DescribeClusterRequest;
 use klamm_wire::describe_cluster_response::DescribedHealth;
-use tokio::time::timeout;
 
 use super::{Admin, AdminError, AlterConfig, accept, decode};
+use crate::runtime::timeout;
 
 const DEMOTED: &str = "klamm.demoted";
 /// How long to wait for a better answer after one without figures.

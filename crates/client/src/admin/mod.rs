@@ -64,7 +64,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use klamm_types::{ErrorCode, NodeId};
 use klamm_wire::{ApiKey, DecodeError, Request};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 pub use access::{AccessRule, AccessRuleFilter, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 pub use backups::{BackupStatus, InheritedTopic, NewestRestorePoint, RestorePoint};
@@ -106,6 +106,7 @@ use crate::client::{Client, check};
 use crate::consumer::group::find_coordinator;
 use crate::error::{MetadataError, RequestError};
 use crate::net::{Connection, Reply};
+use crate::runtime::sleep;
 
 /// Whether a request may be retried if its outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,7 +131,7 @@ enum Kind {
 /// # })?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Admin {
     client: Client,
 }

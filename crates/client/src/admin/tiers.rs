@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join, join_all};
 use klamm_types::{ErrorCode, NodeId, Offset, PartitionId, Timestamp};
 use klamm_wire::ManageBackupsRequest;
-use tokio::time::timeout;
 
 use super::{Admin, AdminError, OffsetSpec, accept, decode};
 use crate::consumer::TopicPartition;
+use crate::runtime::timeout;
 
 /// An unresponsive leader delays the other partitions by at most this long.
 const TIMEOUT: Duration = Duration::from_secs(5);

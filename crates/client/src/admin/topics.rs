@@ -12,12 +12,13 @@ use klamm_wire::metadata_response::{MetadataResponsePartition, MetadataResponseT
 use klamm_wire::{
     ApiKey, CreatePartitionsRequest, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, MetadataRequest,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::{Admin, AdminError, Kind, accept, decode, refused, required};
 use crate::error::code_from_wire;
 use crate::metadata::node;
 use crate::net::Reply;
+use crate::runtime::sleep;
 
 /// A topic to create. The cluster's defaults apply to everything that is not set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

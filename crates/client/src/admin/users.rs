@@ -8,6 +8,7 @@ use klamm_wire::describe_user_scram_credentials_request::UserName;
 use klamm_wire::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
 
 use super::{Admin, AdminError, Kind, accept, decode, refused};
+use crate::runtime;
 
 /// How often a new password is hashed. Kafka allows 4096 to 16384.
 const ITERATIONS: i32 = scram::ITERATIONS.cast_signed();
@@ -148,8 +149,7 @@ impl Admin {
         }
         let (password, salt) = (password.clone(), rand::random::<[u8; SALT_BYTES]>());
         // Hashing is slow by design. The task is cancelled only when the runtime shuts down.
-        let salted =
-            tokio::task::spawn_blocking(move || hash.salted_password(&password, &salt, iterations.unsigned_abs()));
+        let salted = runtime::spawn_blocking(move || hash.salted_password(&password, &salt, iterations.unsigned_abs()));
         let salted = salted
             .await
             .map_err(|_| refused(&what, ErrorCode::OperationNotAttempted, None))?;

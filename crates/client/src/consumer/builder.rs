@@ -4,13 +4,23 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::core::Marking;
 use super::{
     Assignor, Consumer, ConsumerConfig, ConsumerRecord, GroupConfig, GroupProtocol, IsolationLevel, OffsetReset,
+    OffsetTracker,
 };
 use crate::builder::setters;
+use crate::metadata::Creation;
 use crate::{
     Client, Failure, ProcessError, Properties, PropertiesError, RetryConfig, RetrySetupError, RetryingConsumer,
 };
+
+/// The options that [`ConsumerConfig`] lacks.
+#[derive(Clone, Copy)]
+pub(super) struct Options {
+    pub marking: Marking,
+    pub creation: Creation,
+}
 
 /// Configures and creates a [`Consumer`] or a [`RetryingConsumer`]. The group's settings count only if
 /// [`group`](Self::group) names one.
@@ -19,7 +29,8 @@ use crate::{
 /// use klamm_client::OffsetReset;
 ///
 /// # fn example(client: klamm_client::Client) -> Result<(), klamm_client::GroupError> {
-/// let mut consumer = client.consumer_builder().group("billing").offset_reset(OffsetReset::Earliest).build();
+/// let builder = client.consumer_builder().group("billing").offset_reset(OffsetReset::Earliest);
+/// let (mut consumer, tracker) = builder.build_tracked();
 /// consumer.subscribe(["orders"])?;
 /// # Ok(())
 /// # }
@@ -27,22 +38,29 @@ use crate::{
 #[derive(Clone)]
 #[must_use]
 pub struct ConsumerBuilder {
-    client: Client,
+    pub(crate) client: Client,
     pub(crate) config: ConsumerConfig,
     pub(crate) group: GroupConfig,
-    has_group: bool,
-    stores_manually: bool,
+    pub(crate) has_group: bool,
+    options: Options,
 }
 
 impl Client {
     /// A builder of consumers, with the default settings.
     pub fn consumer_builder(&self) -> ConsumerBuilder {
+        self.consumer_builder_with(ConsumerConfig::default())
+    }
+
+    pub(crate) fn consumer_builder_with(&self, mut config: ConsumerConfig) -> ConsumerBuilder {
         ConsumerBuilder {
             client: self.clone(),
-            config: ConsumerConfig::default(),
-            group: GroupConfig::new(""),
-            has_group: false,
-            stores_manually: false,
+            has_group: config.group.is_some(),
+            group: config.group.take().unwrap_or_else(|| GroupConfig::new("")),
+            config,
+            options: Options {
+                marking: Marking::NextPoll,
+                creation: Creation::Allowed,
+            },
         }
     }
 }
@@ -92,7 +110,9 @@ impl ConsumerBuilder {
         self
     }
 
-    /// See [`Client::consumer_in_rack`].
+    /// Kafka's `client.rack`. If the brokers have a rack-aware `replica.selector.class`, the consumer fetches from in-sync
+    /// replicas in this rack. When such a replica fails, the consumer continues at the same offset on the leader. An empty
+    /// string means no rack.
     pub fn rack(mut self, rack: impl Into<String>) -> ConsumerBuilder {
         self.group.client_rack = Some(rack.into());
         self
@@ -100,8 +120,21 @@ impl ConsumerBuilder {
 
     /// With `true`, commits include only the records that the program has passed to [`Consumer::store_offset`], like
     /// librdkafka's `enable.auto.offset.store=false`. By default, they include the records that were returned.
+    ///
+    /// Prefer [`build_tracked`](Self::build_tracked), which overrides this option.
     pub fn store_offsets_manually(mut self, is_manual: bool) -> ConsumerBuilder {
-        self.stores_manually = is_manual;
+        self.options.marking = if is_manual { Marking::Stored } else { Marking::NextPoll };
+        self
+    }
+
+    /// Whether subscribing to a missing topic, or assigning it, may create the topic. Default true, as in Java. The
+    /// client's [`auto_create_topics`](crate::ClientBuilder::auto_create_topics) and the cluster must allow that too.
+    pub fn auto_create_topics(mut self, is_allowed: bool) -> ConsumerBuilder {
+        self.options.creation = if is_allowed {
+            Creation::Allowed
+        } else {
+            Creation::Forbidden
+        };
         self
     }
 
@@ -113,39 +146,54 @@ impl ConsumerBuilder {
         properties.configure_consumer(self)
     }
 
-    /// Reads as librdkafka does by default: only committed transactions, from the end if the group has no offset, and
-    /// with the range and round robin assignors.
+    /// Reads as librdkafka does by default: only committed transactions, from the end if the group has no offset,
+    /// with the range and round robin assignors, and without creating missing topics.
     pub fn librdkafka_defaults(self) -> ConsumerBuilder {
         self.isolation(IsolationLevel::ReadCommitted)
             .offset_reset(OffsetReset::Latest)
             .assignors([Assignor::Range, Assignor::RoundRobin])
+            .auto_create_topics(false)
     }
 
-    /// Creates a consumer without a subscription or assigned partitions.
+    /// Creates a consumer without a subscription or assigned partitions. Use this without a group, or with transactions.
     ///
-    /// # Panics
-    /// Outside a tokio runtime.
+    /// If the consumer commits offsets itself, prefer [`build_tracked`](Self::build_tracked). This consumer counts a record as
+    /// processed when the program asks for more records, commits or closes it. It therefore loses records that are processed
+    /// concurrently, or whose failure is followed by `close`.
     pub fn build(self) -> Consumer {
-        let (rack, stores_manually) = (self.group.client_rack.clone(), self.stores_manually);
-        let (client, config) = self.into_parts();
-        let mut consumer = Consumer::start(client, config, rack.as_deref());
-        if stores_manually {
-            consumer.store_offsets_manually();
-        }
-        consumer
+        let rack = self.group.client_rack.clone();
+        let group = self.has_group.then_some(self.group);
+        Consumer::start(
+            self.client,
+            ConsumerConfig { group, ..self.config },
+            rack.as_deref(),
+            self.options,
+        )
     }
 
-    /// Creates a consumer that retries records and writes dead letters, as [`Client::retrying_consumer`] does.
+    /// Creates a consumer whose commits never pass a record that the program has not marked as done.
+    pub fn build_tracked(mut self) -> (Consumer, OffsetTracker) {
+        self.options.marking = Marking::Tracked;
+        let consumer = self.build();
+        let shared = Arc::downgrade(&consumer.shared);
+        (consumer, OffsetTracker { shared })
+    }
+
+    /// Creates a consumer that retries records and writes dead letters. Creates the dead-letter topics, too, if they
+    /// don't exist yet, without a limit on the age of their records.
+    ///
+    /// `auto_commit_interval` says how often processed records are committed. Half of `buffer_memory` is for prefetching,
+    /// and the other half for the records that wait for their turn.
     ///
     /// # Errors
-    /// As for [`Client::retrying_consumer`].
+    /// The builder has no group, or a dead-letter topic can't be created.
     pub async fn build_retrying<T: Into<Arc<str>>>(
         self,
         topics: impl IntoIterator<Item = T>,
         retries: RetryConfig,
     ) -> Result<RetryingConsumer, RetrySetupError> {
-        let (client, config) = self.into_parts();
-        client.retrying_consumer(topics, config, retries).await
+        let topics = topics.into_iter().map(Into::into).collect();
+        RetryingConsumer::with_retries(self, topics, retries).await
     }
 
     /// Calls `process` for each record of the topics, until `stop` is ready or a call fails. Partitions are processed
@@ -165,6 +213,9 @@ impl ConsumerBuilder {
     ///
     /// # Errors
     /// [`ProcessError::Failed`] after the first failure: the group's offset then stays at that record.
+    ///
+    /// # Panics
+    /// If `process` panics, the panic continues after the finished records are committed.
     pub async fn process<T, F, R>(
         self,
         topics: impl IntoIterator<Item = T>,
@@ -176,16 +227,10 @@ impl ConsumerBuilder {
         F: Fn(ConsumerRecord) -> R,
         R: Future<Output = Result<(), Failure>>,
     {
-        let (client, config) = self.into_parts();
         let topics = topics.into_iter().map(Into::into).collect();
-        RetryingConsumer::without_retries(&client, topics, config)?
+        RetryingConsumer::without_retries(self, topics)?
             .run(stop, process)
             .await
-    }
-
-    fn into_parts(self) -> (Client, ConsumerConfig) {
-        let group = self.has_group.then_some(self.group);
-        (self.client, ConsumerConfig { group, ..self.config })
     }
 }
 

@@ -39,7 +39,8 @@ pub enum OffsetReset {
     /// Continue at the first record in the log; after a truncation, at the first offset that changed.
     Earliest,
     /// Continue at the end of the log and skip the records before it; after a truncation, continue at the first offset
-    /// that changed.
+    /// that changed. With auto-commit, the consumer commits that end before it returns a record, so a restart skips
+    /// nothing more.
     Latest,
 }
 
@@ -62,14 +63,7 @@ impl IsolationLevel {
     }
 }
 
-/// Settings of a [`Consumer`](crate::Consumer).
-///
-/// ```
-/// use klamm_client::{ConsumerConfig, OffsetReset};
-///
-/// let config = ConsumerConfig { offset_reset: OffsetReset::Earliest, ..ConsumerConfig::default() };
-/// assert_eq!(config.buffer_memory, 32 * 1024 * 1024);
-/// ```
+/// Settings of a [`Consumer`](crate::Consumer). Set them with a [`ConsumerBuilder`](crate::ConsumerBuilder).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerConfig {
     /// Default [`OffsetReset::Error`].
@@ -131,19 +125,7 @@ pub enum GroupProtocol {
     Consumer,
 }
 
-/// The group settings of a consumer; part of [`ConsumerConfig`](crate::ConsumerConfig).
-///
-/// ```
-/// use std::time::Duration;
-/// use klamm_client::{ConsumerConfig, GroupConfig, OffsetReset};
-///
-/// let config = ConsumerConfig {
-///     offset_reset: OffsetReset::Earliest,
-///     group: Some(GroupConfig { max_poll_interval: Duration::from_secs(60), ..GroupConfig::new("billing") }),
-///     ..ConsumerConfig::default()
-/// };
-/// assert_eq!(config.group.unwrap().auto_commit_interval, Some(Duration::from_secs(5)));
-/// ```
+/// The group settings of a consumer. Set them with a [`ConsumerBuilder`](crate::ConsumerBuilder).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupConfig {
     /// The group's name. Consumers that subscribe under the same name share the partitions and the committed offsets.
@@ -171,11 +153,12 @@ pub struct GroupConfig {
     /// Default 5 min.
     pub max_poll_interval: Duration,
     /// How often positions are committed while the program polls. They are also committed before partitions are
-    /// revoked, and on [`close`](crate::Consumer::close). Records returned by `poll` or `recv` are committed only after
-    /// the next call has begun. Default 5 s; `None`: only the program commits.
+    /// revoked, and on [`close`](crate::Consumer::close). A periodic commit includes a record once it is marked as
+    /// done, or without an [`OffsetTracker`](crate::OffsetTracker), once the next `poll` or `recv` has begun.
+    /// Default 5 s; `None`: only the program commits.
     pub auto_commit_interval: Option<Duration>,
     /// The rack of this consumer, sent to the group for assignors that consider it. The consumer also fetches from
-    /// replicas in this rack, as with [`consumer_in_rack`](crate::Client::consumer_in_rack). Default none.
+    /// replicas in this rack, as with the builder's [`rack`](crate::ConsumerBuilder::rack). Default none.
     pub client_rack: Option<String>,
 }
 

@@ -5,6 +5,7 @@
 mod builder;
 mod config;
 mod core;
+mod ends;
 mod error;
 pub(crate) mod group;
 mod offsets;
@@ -14,22 +15,26 @@ mod receiving;
 mod record;
 mod requests;
 mod task;
+mod tracker;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_types::{HighWatermark, LogStartOffset, Offset, PartitionId};
 use tokio::task::JoinHandle;
 
-use self::core::{Core, CoreConfig};
+use self::builder::Options;
+use self::core::{Core, CoreConfig, Marking};
 use self::group::Group;
-use self::offsets::LogEnd;
 use self::reader::Reader;
 use self::requests::ExchangeConfig;
 use self::task::{Shared, Task};
+use self::tracker::OverlapWatch;
 use crate::client::Client;
-use crate::metadata::Interest;
+use crate::metadata::{Creation, Interest};
+use crate::runtime;
 use crate::statistics::{ConsumerStatistics, PartitionStatistics};
 
 pub use self::builder::ConsumerBuilder;
@@ -40,6 +45,7 @@ pub use self::group::{
 };
 pub use self::once::FetchedRecords;
 pub use self::record::{ConsumerRecord, TopicPartition};
+pub use self::tracker::OffsetTracker;
 
 /// A fetch that is overdue by this much triggers a metadata refresh, in case the partition has a new leader.
 const OVERDUE_AFTER: Duration = Duration::from_millis(200);
@@ -47,7 +53,8 @@ const OVERDUE_AFTER: Duration = Duration::from_millis(200);
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// Reads records from its assigned partitions, chosen by the program or by a consumer group. Created by
-/// [`Client::consumer_builder`] or [`Client::consumer`].
+/// [`Client::consumer_builder`]. In a group, use the builder's [`build_tracked`](ConsumerBuilder::build_tracked), so that
+/// commits include only the records that the program has finished.
 ///
 /// The consumer prefetches in the background, up to `buffer_memory`. [`poll`](Consumer::poll) returns prefetched
 /// records: those of one partition in offset order, each once. A partition's position is the offset after the last
@@ -88,7 +95,18 @@ pub struct Consumer {
     /// In the topics that the program has assigned.
     interest: Interest,
     group: Option<Group>,
+    creation: Creation,
+    /// Set while auto-commit relies on the program to process one record at a time.
+    overlaps: Option<OverlapWatch>,
     task: JoinHandle<()>,
+}
+
+impl fmt::Debug for Consumer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Consumer")
+            .field("config", &self.config)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Drop for Consumer {
@@ -98,8 +116,7 @@ impl Drop for Consumer {
 }
 
 impl Consumer {
-    pub(crate) fn start(client: Client, mut config: ConsumerConfig, rack: Option<&str>) -> Consumer {
-        let rack = rack.or_else(|| config.group.as_ref()?.client_rack.as_deref());
+    fn start(client: Client, mut config: ConsumerConfig, rack: Option<&str>, options: Options) -> Consumer {
         let rack: Option<Arc<str>> = rack.filter(|rack| !rack.is_empty()).map(Arc::from);
         if let Some(group) = &mut config.group {
             group.client_rack = rack.as_deref().map(str::to_owned);
@@ -121,8 +138,15 @@ impl Consumer {
             wait_max: config.fetch_wait_max,
             request_timeout: client.config().request_timeout,
         };
-        let shared = Arc::new(Shared::new(Core::new(core_config, client.cluster())));
-        let task = tokio::spawn(Task::new(client.clone(), Arc::clone(&shared), exchange).run());
+        let mut core = Core::new(core_config, client.cluster());
+        core.marking = options.marking;
+        core.commits_by_itself = config
+            .group
+            .as_ref()
+            .is_some_and(|group| group.auto_commit_interval.is_some());
+        let overlaps = (core.commits_by_itself && core.marking == Marking::NextPoll).then(OverlapWatch::default);
+        let shared = Arc::new(Shared::new(core));
+        let task = runtime::spawn(Task::new(client.clone(), Arc::clone(&shared), exchange).run());
         let reader = Reader::new(config.decompressed_bytes_max);
         let group = config.group.clone().map(|group| Group::start(&client, group, &shared));
         Consumer {
@@ -135,6 +159,8 @@ impl Consumer {
             shared,
             reader,
             group,
+            creation: options.creation,
+            overlaps,
             task,
         }
     }
@@ -167,7 +193,7 @@ impl Consumer {
         let partitions: Vec<_> = partitions.into_iter().collect();
         let mut has_new_topic = false;
         for (partition, _) in &partitions {
-            has_new_topic |= self.interest.add_or_create(&partition.topic);
+            has_new_topic |= self.interest.add_with(&partition.topic, self.creation);
         }
         self.shared.core().assign(partitions);
         if has_new_topic {
@@ -182,17 +208,22 @@ impl Consumer {
     /// # Errors
     /// [`ConsumeError::Topic`] if the topic does not appear within the client's `api_timeout`.
     pub async fn assign_topic(&mut self, topic: &str, start: Start) -> Result<usize, ConsumeError> {
-        let found = self
+        let partitions = self.partitions_of(topic).await?;
+        let count = partitions.len();
+        self.assign(partitions.into_iter().map(|partition| (partition, start)));
+        Ok(count)
+    }
+
+    async fn partitions_of(&self, topic: &str) -> Result<Vec<TopicPartition>, ConsumeError> {
+        let lookup = self
             .client
-            .wait_for_topic(topic, self.client.config().api_timeout)
-            .await
-            .map_err(|cause| ConsumeError::Topic(Arc::new(cause)))?;
+            .wait_for_topic(topic, self.client.config().api_timeout, self.creation);
+        let found = lookup.await.map_err(|cause| ConsumeError::Topic(Arc::new(cause)))?;
         let partition = |id: PartitionId| TopicPartition {
             topic: Arc::clone(&found.name),
             partition: id,
         };
-        self.assign(found.partitions.iter().map(|state| (partition(state.id), start)));
-        Ok(found.partitions.len())
+        Ok(found.partitions.iter().map(|state| partition(state.id)).collect())
     }
 
     /// Stops reading a partition and forgets its position. Does nothing if the partition is not assigned.
@@ -350,46 +381,8 @@ impl Consumer {
             bytes: self.bytes_returned,
             buffered_bytes: core.buffered_bytes(),
             assignments,
+            unfinished_records: core.unfinished.count(),
             partitions: core.assignment().into_iter().map(describe).collect(),
         }
-    }
-
-    pub(crate) fn store_offsets_manually(&mut self) {
-        self.shared.core().stores_manually = true;
-    }
-
-    /// Asks the leaders for the current end offset of each assigned partition: the offset of its next readable record.
-    /// With [`IsolationLevel::ReadCommitted`](crate::IsolationLevel), this is the offset of the first open transaction,
-    /// if there is one.
-    ///
-    /// # Errors
-    /// [`ConsumeError::Unavailable`] if a leader did not answer within the client's `api_timeout`;
-    /// [`ConsumeError::Refused`] or [`ConsumeError::Request`] if a retry would not help.
-    pub async fn end_offsets(&self) -> Result<BTreeMap<TopicPartition, Offset>, ConsumeError> {
-        offsets::ask_all(&self.client, self.assignment(), LogEnd::End, self.config.isolation).await
-    }
-
-    /// Asks the leaders for the first offset that each assigned partition still holds.
-    ///
-    /// # Errors
-    /// See [`Consumer::end_offsets`].
-    pub async fn beginning_offsets(&self) -> Result<BTreeMap<TopicPartition, Offset>, ConsumeError> {
-        offsets::ask_all(
-            &self.client,
-            self.assignment(),
-            LogEnd::Beginning,
-            self.config.isolation,
-        )
-        .await
-    }
-
-    /// Whether the position of each of these partitions has reached the given offset. Partitions that are no longer
-    /// assigned are ignored.
-    pub fn has_reached(&self, ends: &BTreeMap<TopicPartition, Offset>) -> bool {
-        let core = self.shared.core();
-        let reached = |(partition, end): (&TopicPartition, &Offset)| {
-            !core.is_assigned(partition) || core.position(partition).is_some_and(|position| position >= *end)
-        };
-        ends.iter().all(reached)
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use klamm_types::{NodeId, Offset, Timestamp};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::config::IsolationLevel;
 use super::core::{ListPart, ListedPart};
@@ -15,6 +15,7 @@ use super::record::TopicPartition;
 use super::requests::list_offsets;
 use crate::client::Client;
 use crate::error::RequestError;
+use crate::runtime::sleep;
 
 /// Timeout of one attempt. After it, the metadata is refreshed, in case there is a new leader.
 const ATTEMPT_MAX: Duration = Duration::from_secs(2);

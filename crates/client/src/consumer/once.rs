@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use klamm_types::{ErrorCode, LogStartOffset, NodeId, Offset};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::config::{ConsumerConfig, IsolationLevel};
 use super::core::{FetchAnswer, FetchOrder, FetchPart, FetchedPart, Lease, Visibility, admit};
@@ -17,6 +17,7 @@ use super::record::{ConsumerRecord, TopicPartition};
 use super::requests::{ExchangeConfig, fetch};
 use crate::client::Client;
 use crate::error::RequestError;
+use crate::runtime::sleep;
 
 /// What [`Client::fetch`] read from a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -172,7 +172,10 @@ pub(super) fn collect(
         let Some(lease) = core.lease() else { break };
         let kept = records.len();
         match MutexGuard::unlocked(&mut core, || read(&lease, room.records_max - kept, records)) {
-            Ok(read) if core.hand_out(&lease, read.position) => bytes += read.bytes,
+            Ok(read) if core.hand_out(&lease, read.position) => {
+                core.note_returned(&lease, &records[kept..]);
+                bytes += read.bytes;
+            }
             // The position has not moved, so these records will be fetched again.
             Ok(_) => records.truncate(kept),
             // The next call finds the error again and reports it.

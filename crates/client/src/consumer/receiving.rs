@@ -16,6 +16,7 @@ use super::group::Polling;
 use super::reader::{Room, collect};
 use super::{ConsumeError, Consumer, ConsumerRecord};
 use crate::error::MetadataError;
+use crate::runtime;
 
 impl Consumer {
     /// Returns the next records, at most `poll_records_max`. Waits up to `timeout` for the first one. The result is
@@ -54,7 +55,7 @@ impl Consumer {
         let _polling = self.polling();
         let records_max = self.config.poll_records_max.max(1);
         let collecting = poll_fn(|context| self.poll_records(context, self.client.now(), records_max));
-        match tokio::time::timeout(timeout, collecting).await {
+        match runtime::timeout(timeout, collecting).await {
             Ok(collected) => collected?,
             // As in Kafka's clients, the timeout does not interrupt the rebalance listener or its commit.
             Err(_) => poll_fn(|context| self.poll_turns(context)).await?,
@@ -93,7 +94,18 @@ impl Consumer {
     fn poll_record(&mut self, context: &mut Context<'_>, now: Moment) -> Poll<Result<ConsumerRecord, ConsumeError>> {
         loop {
             ready!(self.poll_records(context, now, 1))?;
-            if let Some(record) = self.collected.pop() {
+            if let Some(mut record) = self.collected.pop() {
+                if self
+                    .overlaps
+                    .take_if(|watch| watch.detects_overlap(&mut record))
+                    .is_some()
+                {
+                    tracing::warn!(
+                    topic = %record.topic,
+                                           "the program still holds records that auto-commit counts as processed, so a crash may lose them; \
+                                            use ConsumerBuilder::build_tracked"
+                                       );
+                }
                 return Poll::Ready(Ok(record));
             }
         }
@@ -113,6 +125,10 @@ impl Consumer {
         // The waker is registered only before a wait, and the state is then checked once more.
         for is_registered in [false, true] {
             ready!(self.poll_turns(context))?;
+            if self.poll_reset_commit(context).is_pending() {
+                self.shared.ready.register(context.waker());
+                continue;
+            }
             let read = |lease: &_, room, records: &mut _| self.reader.read(lease, room, records);
             if let Some(bytes) = collect(now, &self.shared, room, &mut self.collected, read)? {
                 self.records_returned += self.collected.len() as u64;
@@ -133,8 +149,8 @@ impl Consumer {
 
 /// Yields the results of [`Consumer::recv`], and never ends.
 ///
-/// Asking for the next record marks the earlier records as processed. With combinators that process several records at
-/// once, such as `buffered`, use [`store_offsets_manually`](crate::ConsumerBuilder::store_offsets_manually).
+/// Combinators that process several records at once, such as `try_for_each_concurrent`, need an
+/// [`OffsetTracker`](crate::OffsetTracker). Without a tracker, asking for a record marks the earlier records as processed.
 impl Stream for Consumer {
     type Item = Result<ConsumerRecord, ConsumeError>;
 

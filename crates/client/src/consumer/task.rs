@@ -116,7 +116,12 @@ impl Task {
             for event in self.events.drain(..) {
                 core.handle(now, event);
             }
-            (core.poll(now, &mut effects), core.has_news(now))
+            if let Some((partition, offset)) = core.unfinished.take_overdue(now) {
+                let (unfinished, is_paused) = (core.unfinished.count(), core.unfinished.is_full());
+                tracing::warn!(%partition, %offset, unfinished, is_paused, "an unfinished record has held up commits for over a minute");
+            }
+            let wake_at = [core.poll(now, &mut effects), core.unfinished.check_at()];
+            (wake_at.into_iter().flatten().min(), core.has_news(now))
         };
         if news {
             self.shared.ready.wake();

@@ -1,38 +1,35 @@
-//! The public [`RetryingConsumer`]: polls, calls the program's function, writes dead letters and commits. `core`
-//! decides what to do next.
+//! The public [`RetryingConsumer`]: polls, and takes part in rebalances. `core` decides what to do next, `work` does it,
+//! and the consumer commits the records that `work` has marked as done.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::fmt;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
 use klamm_record::Compression;
-use klamm_types::{ErrorCode, Offset};
-use parking_lot::Mutex;
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use klamm_types::ErrorCode;
 
-use super::core::{Action, Core, Ticket};
+use super::core::Core;
 use super::error::{ProcessError, RetrySetupError};
-use super::headers::DeadLetter;
 use super::retry::{Failure, RetryConfig};
+use super::work::{Fatal, Shared, Work, carry_out};
 use crate::admin::{AdminError, NewTopic};
 use crate::client::Client;
 use crate::consumer::{
-    Assigned, CommittedOffset, ConsumeError, Consumer, ConsumerConfig, ConsumerRecord, GroupError, PendingCommit,
-    RebalanceListener, Revoked, Start, TopicPartition,
+    Assigned, ConsumeError, Consumer, ConsumerBuilder, ConsumerRecord, GroupConfig, GroupError, RebalanceListener,
+    Revoked, Start, TopicPartition,
 };
-use crate::producer::{ProduceError, Producer, ProducerConfig, SendError};
+use crate::producer::Producer;
+use crate::runtime::timeout;
 
-/// How long a poll may wait for records. Partitions are paused, resumed and committed between two polls.
+/// How long a poll may wait for records. Partitions are paused and resumed between two polls.
 const POLL_WAIT: Duration = Duration::from_millis(200);
 /// While records are being processed, the others are asked for this often.
 const POLL_PAUSE: Duration = Duration::from_millis(20);
-/// How long a rebalance and the end of `run` wait for records that are being processed.
-const FINISH_WAIT: Duration = Duration::from_secs(30);
+/// How long the end of `run` waits for records that are being processed.
+const STOP_WAIT: Duration = Duration::from_secs(30);
 /// The interval of commits, if the group's settings name none.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 /// Dead letters are rare, and a record may be large: it was compressed when it was read.
@@ -42,7 +39,7 @@ const DEAD_LETTER_BYTES_MAX: usize = 64 * 1024 * 1024;
 const TOPIC_MESSAGE_BYTES: &str = "67108864";
 
 /// Processes the records of a consumer group with a function of the program's. A record that fails is tried again, and
-/// written to a dead-letter topic if it keeps failing. Created by [`Client::retrying_consumer`].
+/// written to a dead-letter topic if it keeps failing. Created by [`ConsumerBuilder::build_retrying`].
 ///
 /// * **Order:** the records of a partition are processed one after another, also while one of them is tried again. The
 ///   other partitions go on in the meantime, each with one record at a time.
@@ -53,6 +50,10 @@ const TOPIC_MESSAGE_BYTES: &str = "67108864";
 ///   the other partitions go on.
 /// * **Long work is allowed.** The consumer polls all the time, so it stays in its group however long a record takes,
 ///   as long as the function awaits and does not block the thread.
+/// * **A rebalance waits for the calls in progress**, until shortly before `max_poll_interval` ends. It then cancels them,
+///   so that a partition never has two calls at once. If the group has removed this member, for example after a network
+///   outage, the calls are cancelled as soon as the member learns that. Cancelling drops a call's future, and does not stop
+///   the tasks or threads that the call has started.
 ///
 /// ```no_run
 /// use klamm_client::{Client, Failure, OffsetReset, RetryConfig};
@@ -78,56 +79,14 @@ pub struct RetryingConsumer {
     producer: Option<Producer>,
     config: RetryConfig,
     shared: Arc<Shared>,
-    commit_interval: Duration,
+    stop_wait: Duration,
 }
 
-struct Shared {
-    core: Mutex<Core>,
-    /// Some work has ended.
-    ended: Notify,
-    /// The failure that ends a consumer without dead letters.
-    failure: Mutex<Option<ProcessError>>,
-}
-
-impl Client {
-    /// Creates a consumer that retries records and writes dead letters. Creates the dead-letter topics, too, if they
-    /// don't exist yet, without a limit on the age of their records.
-    ///
-    /// Of the group's settings, `auto_commit_interval` says how often processed records are committed. Half of
-    /// `buffer_memory` is for prefetching, and the other half for the records that wait for their turn.
-    ///
-    /// # Errors
-    /// `config` has no group, or a dead-letter topic can't be created.
-    pub async fn retrying_consumer<T: Into<Arc<str>>>(
-        &self,
-        topics: impl IntoIterator<Item = T>,
-        config: ConsumerConfig,
-        retries: RetryConfig,
-    ) -> Result<RetryingConsumer, RetrySetupError> {
-        let topics: Vec<Arc<str>> = topics.into_iter().map(Into::into).collect();
-        config.group.as_ref().ok_or(GroupError::NoGroup)?;
-        let letters: BTreeSet<String> = topics.iter().map(|topic| retries.dead_letter_topic_of(topic)).collect();
-        if let Some(topic) = topics.iter().find(|topic| letters.contains(&***topic)) {
-            return Err(RetrySetupError::ReadsDeadLetters {
-                topic: topic.to_string(),
-            });
-        }
-        for topic in &letters {
-            let prepared = prepare_topic(self, topic).await;
-            prepared.map_err(|cause| RetrySetupError::DeadLetterTopic {
-                topic: topic.clone(),
-                cause,
-            })?;
-        }
-        let producer = self.producer(ProducerConfig {
-            // Every client can read it.
-            compression: Compression::Gzip,
-            request_size_max: DEAD_LETTER_BYTES_MAX,
-            buffer_memory: DEAD_LETTER_BYTES_MAX,
-            ..ProducerConfig::default()
-        });
-        let producer = producer.expect("these settings are valid");
-        Ok(RetryingConsumer::start(self, topics, config, retries, Some(producer))?)
+impl fmt::Debug for RetryingConsumer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RetryingConsumer")
+            .field("consumer", &self.consumer)
+            .finish_non_exhaustive()
     }
 }
 
@@ -151,52 +110,86 @@ async fn prepare_topic(client: &Client, topic: &str) -> Result<(), AdminError> {
 }
 
 impl RetryingConsumer {
-    pub(crate) fn without_retries(
-        client: &Client,
+    pub(crate) async fn with_retries(
+        builder: ConsumerBuilder,
         topics: Vec<Arc<str>>,
-        config: ConsumerConfig,
+        retries: RetryConfig,
+    ) -> Result<RetryingConsumer, RetrySetupError> {
+        if !builder.has_group {
+            return Err(GroupError::NoGroup.into());
+        }
+        let letters: BTreeSet<String> = topics.iter().map(|topic| retries.dead_letter_topic_of(topic)).collect();
+        if let Some(topic) = topics.iter().find(|topic| letters.contains(&***topic)) {
+            return Err(RetrySetupError::ReadsDeadLetters {
+                topic: topic.to_string(),
+            });
+        }
+        for topic in &letters {
+            let prepared = prepare_topic(&builder.client, topic).await;
+            prepared.map_err(|cause| RetrySetupError::DeadLetterTopic {
+                topic: topic.clone(),
+                cause,
+            })?;
+        }
+        // Every client can read gzip.
+        let producer = builder.client.producer_builder().compression(Compression::Gzip);
+        let producer = producer
+            .request_size_max(DEAD_LETTER_BYTES_MAX)
+            .buffer_memory(DEAD_LETTER_BYTES_MAX);
+        let producer = producer.build().expect("these settings are valid");
+        Ok(RetryingConsumer::start(builder, topics, retries, Some(producer))?)
+    }
+
+    pub(crate) fn without_retries(
+        builder: ConsumerBuilder,
+        topics: Vec<Arc<str>>,
     ) -> Result<RetryingConsumer, ConsumeError> {
         let once = RetryConfig {
             tries_max: 1,
             ..RetryConfig::default()
         };
-        RetryingConsumer::start(client, topics, config, once, None).map_err(ConsumeError::Group)
+        RetryingConsumer::start(builder, topics, once, None).map_err(ConsumeError::Group)
     }
 
     fn start(
-        client: &Client,
+        mut builder: ConsumerBuilder,
         topics: Vec<Arc<str>>,
-        mut config: ConsumerConfig,
         retries: RetryConfig,
         producer: Option<Producer>,
     ) -> Result<RetryingConsumer, GroupError> {
-        let group = config.group.as_mut().ok_or(GroupError::NoGroup)?;
-        let commit_interval = group.auto_commit_interval.take().unwrap_or(COMMIT_INTERVAL);
-        config.buffer_memory /= 2;
-        let shared = Arc::new(Shared {
-            core: Mutex::new(Core::new(retries.clone(), group.group_id.clone(), config.buffer_memory)),
-            ended: Notify::new(),
-            failure: Mutex::new(None),
+        builder.group.auto_commit_interval.get_or_insert(COMMIT_INTERVAL);
+        builder.config.buffer_memory /= 2;
+        let core = Core::new(
+            retries.clone(),
+            builder.group.group_id.clone(),
+            builder.config.buffer_memory,
+        );
+        let client = builder.client.clone();
+        let wait_max = handover_wait(&builder.group);
+        let (mut consumer, tracker) = builder.build_tracked();
+        let shared = Arc::new(Shared::new(core, tracker));
+        consumer.on_rebalance(Handover {
+            shared: Arc::clone(&shared),
+            wait_max,
+            has_lost: consumer.loss_probe(),
         });
-        let mut consumer = client.consumer(config);
-        consumer.on_rebalance(Handover(Arc::clone(&shared)));
         consumer.subscribe(topics)?;
         Ok(RetryingConsumer {
-            client: client.clone(),
+            client,
             consumer,
             producer,
             config: retries,
             shared,
-            commit_interval,
+            stop_wait: STOP_WAIT.min(wait_max),
         })
     }
 
-    /// Processes records until `stop` is ready. Then the records in progress may finish, for up to 30 seconds, and the
-    /// consumer leaves its group.
+    /// Processes records until `stop` is ready. Then the records in progress may finish, for up to 30 seconds and
+    /// within `max_poll_interval`. The consumer cancels the remaining calls, commits, and leaves its group.
     ///
     /// The function is called for several partitions at a time, and again for the same record if it has failed. To do
-    /// without retries, it returns [`Failure::permanent`]. To drop a record, it returns `Ok`. A panic ends `run`, and
-    /// the record is processed again after a restart. The calls share one task, so spawn or offload work that needs
+    /// without retries, it returns [`Failure::permanent`]. To drop a record, it returns `Ok`. A panic counts as a
+    /// failure, with retries and a dead letter. The calls share one task, so spawn or offload work that needs
     /// much CPU. `run` is not cancel-safe: cancelling it commits nothing, so use `stop` instead.
     ///
     /// # Errors
@@ -212,30 +205,21 @@ impl RetryingConsumer {
             producer,
             config,
             shared,
-            commit_interval,
+            stop_wait,
         } = self;
         let carry_out = |action| carry_out(action, &process, producer.as_ref(), &config);
-        let mut work = Work {
-            client: &client,
-            shared: &shared,
-            carry_out,
-            running: FuturesUnordered::new(),
-        };
-        let mut commits = Commits::new(commit_interval);
+        let mut work = Work::new(&client, &shared, carry_out);
         let mut stop = pin!(stop);
         let outcome = loop {
             // Records that were read ahead are better processed first than paused.
             let _ = timeout(POLL_PAUSE, work.until(Core::is_idle)).await;
             steer(&mut consumer, &shared);
-            if shared.failure.lock().is_some() {
-                break Ok(());
-            }
-            commits.go_on(&consumer, &shared);
             let polled = tokio::select! {
                 biased;
                 () = &mut stop => break Ok(()),
                 polled = work.during(consumer.poll(POLL_WAIT)) => polled,
             };
+            let Some(polled) = polled else { break Ok(()) };
             match polled {
                 Ok(records) => work.begin(|core| core.take_in(records)),
                 Err(failure) if failure.is_retriable() => {
@@ -247,21 +231,26 @@ impl RetryingConsumer {
                 Err(failure) => break Err(ProcessError::Consume(failure)),
             }
         };
-        shared.core.lock().leave_all();
-        let _ = timeout(FINISH_WAIT, work.until(|core| !core.is_acting_anywhere())).await;
-        drop(work);
-        shared.core.lock().abandon();
-        // A listener that outlived a cancelled poll may wait for the abandoned records.
-        shared.ended.notify_one();
+        shared.state().core.leave_all();
+        let _ = timeout(stop_wait, work.until(|core| !core.is_acting_anywhere())).await;
+        let fatal = work.end();
         let closed = consumer.close().await;
-        let processed = shared.failure.lock().take().map_or(Ok(()), Err);
-        outcome.and(processed).and(closed.map_err(ProcessError::Commit))
+        if let Err(error) = &closed
+            && (fatal.is_some() || outcome.is_err())
+        {
+            tracing::warn!(error = klamm_types::chain(error), "the last offsets were not committed");
+        }
+        match fatal {
+            Some(Fatal::Panicked(panic)) => std::panic::resume_unwind(panic),
+            Some(Fatal::Failed(failure)) => outcome.and(Err(failure)),
+            None => outcome.and(closed.map_err(ProcessError::Commit)),
+        }
     }
 }
 
 /// Rewinds, pauses and resumes partitions as the core has decided. A partition that is no longer assigned needs nothing.
 fn steer(consumer: &mut Consumer, shared: &Shared) {
-    let mut core = shared.core.lock();
+    let core = &mut shared.state().core;
     for (partition, offset) in core.take_rewinds() {
         let _ = consumer.seek(&partition, Start::Offset(offset));
     }
@@ -274,190 +263,39 @@ fn steer(consumer: &mut Consumer, shared: &Shared) {
     }
 }
 
-/// The outcome of an action.
-enum Done {
-    Processed(Ticket, Result<(), Failure>),
-    Buried(Ticket, bool),
-    GivenUp(Ticket, ProcessError),
+/// How long a rebalance waits for the calls in progress. The member must rejoin within `max_poll_interval`, or the group
+/// gives its partitions away while the calls still run. It learns of the rebalance up to one heartbeat late, and needs time
+/// to commit.
+fn handover_wait(group: &GroupConfig) -> Duration {
+    let limit = group.max_poll_interval;
+    limit - group.heartbeat_interval.saturating_add(limit / 10).min(limit / 2)
 }
 
-async fn carry_out<F, R>(action: Action, process: &F, producer: Option<&Producer>, config: &RetryConfig) -> Done
-where
-    F: Fn(ConsumerRecord) -> R,
-    R: Future<Output = Result<(), Failure>>,
-{
-    match action {
-        Action::Process(ticket, record) => Done::Processed(ticket, process(record).await),
-        Action::Bury(ticket, record, letter) => {
-            let Some(producer) = producer else {
-                let (partition, message) = (ticket.partition.clone(), letter.message.unwrap_or_default());
-                return Done::GivenUp(
-                    ticket,
-                    ProcessError::Failed {
-                        partition,
-                        offset: record.offset,
-                        message,
-                    },
-                );
-            };
-            let topic = config.dead_letter_topic_of(&record.topic);
-            let buried = bury(producer, &record, &letter, &topic).await;
-            let (partition, offset) = (&ticket.partition, record.offset);
-            match &buried {
-                Ok(()) => {
-                    let (error, cause) = (letter.error.as_deref(), letter.message.as_deref());
-                    tracing::warn!(%partition, %offset, topic, error, cause, "a record became a dead letter");
-                }
-                Err(failure) => {
-                    let error: &(dyn std::error::Error + 'static) = failure;
-                    tracing::error!(
-                        %partition, %offset, topic, error, "the dead letter was not written; the partition is blocked"
-                    );
-                }
-            }
-            Done::Buried(ticket, buried.is_ok())
-        }
-    }
+/// Lets the calls in progress finish before their partitions go to another member, or else cancels the calls.
+struct Handover {
+    shared: Arc<Shared>,
+    wait_max: Duration,
+    has_lost: Box<dyn Fn() -> bool + Send + Sync>,
 }
-
-#[derive(Debug, thiserror::Error)]
-enum BuryError {
-    #[error("sending the dead letter")]
-    Send(#[from] SendError),
-    #[error("delivering the dead letter")]
-    Produce(#[from] ProduceError),
-}
-
-async fn bury(producer: &Producer, record: &ConsumerRecord, letter: &DeadLetter, topic: &str) -> Result<(), BuryError> {
-    producer.send(letter.to_record(record, topic)).await?.await?;
-    Ok(())
-}
-
-/// The actions under way.
-struct Work<'c, C, A> {
-    client: &'c Client,
-    shared: &'c Shared,
-    carry_out: C,
-    running: FuturesUnordered<A>,
-}
-
-impl<C: Fn(Action) -> A, A: Future<Output = Done>> Work<'_, C, A> {
-    fn begin<I: IntoIterator<Item = Action>>(&mut self, decide: impl FnOnce(&mut Core) -> I) {
-        let actions = decide(&mut self.shared.core.lock());
-        self.running.extend(actions.into_iter().map(&self.carry_out));
-    }
-
-    /// Works until one action has ended or a pause is over. Loses nothing if it is cancelled.
-    async fn go_on(&mut self) {
-        let wake_at = self.shared.core.lock().wake_at();
-        let client = self.client;
-        tokio::select! {
-            Some(done) = self.running.next() => {
-                let (now, shared) = (client.now(), self.shared);
-                self.begin(|core| match done {
-                    Done::Processed(ticket, outcome) => core.processed(now, &ticket, outcome),
-                    Done::Buried(ticket, acknowledged) => core.buried(now, &ticket, acknowledged),
-                    Done::GivenUp(ticket, failure) => {
-                        shared.failure.lock().get_or_insert(failure);
-                        core.leave_all();
-                        core.buried(now, &ticket, false)
-                    }
-                });
-                self.shared.ended.notify_one();
-            }
-            () = client.sleep_until(wake_at) => self.begin(|core| core.wake(client.now())),
-        }
-    }
-
-    async fn until(&mut self, reached: impl Fn(&Core) -> bool) {
-        while !reached(&self.shared.core.lock()) {
-            self.go_on().await;
-        }
-    }
-
-    /// Works while something else goes on, which is not interrupted.
-    async fn during<T>(&mut self, other: impl Future<Output = T>) -> T {
-        let mut other = pin!(other);
-        loop {
-            tokio::select! {
-                outcome = &mut other => return outcome,
-                () = self.go_on() => {}
-            }
-        }
-    }
-}
-
-/// Commits what is done, one commit at a time.
-struct Commits {
-    interval: Duration,
-    next: Instant,
-    pending: Option<(PendingCommit, BTreeMap<TopicPartition, Offset>)>,
-}
-
-impl Commits {
-    fn new(interval: Duration) -> Commits {
-        Commits {
-            interval,
-            next: Instant::now() + interval,
-            pending: None,
-        }
-    }
-
-    fn go_on(&mut self, consumer: &Consumer, shared: &Shared) {
-        if let Some((pending, offsets)) = &mut self.pending {
-            match pending.now_or_never() {
-                None => return,
-                Some(Ok(())) => shared.core.lock().committed(offsets),
-                // They are committed next time, or before the partitions go to another member.
-                Some(Err(failure)) => {
-                    tracing::info!(
-                        error = &failure as &(dyn std::error::Error + 'static),
-                        "offsets are not committed yet"
-                    );
-                }
-            }
-            self.pending = None;
-        }
-        if Instant::now() < self.next {
-            return;
-        }
-        self.next = Instant::now() + self.interval;
-        let due = shared.core.lock().commits(consumer.committable());
-        if !due.is_empty() {
-            let offsets = due.iter().map(|(key, due)| (key.clone(), due.offset)).collect();
-            self.pending = Some((consumer.commit_offsets_async(due), offsets));
-        }
-    }
-}
-
-/// Lets records in progress finish before their partitions go to another member, and commits what is done.
-struct Handover(Arc<Shared>);
 
 impl RebalanceListener for Handover {
     async fn assigned(&mut self, assigned: &mut Assigned) {
-        self.0.core.lock().assign(assigned.partitions());
+        self.shared.state().core.assign(assigned.partitions());
     }
 
     async fn revoked(&mut self, revoked: &mut Revoked) {
         let keys: Vec<TopicPartition> = revoked.partitions().cloned().collect();
-        self.0.core.lock().leave(&keys);
-        let mut too_long = pin!(sleep(FINISH_WAIT));
-        while self.0.core.lock().is_acting(&keys) {
-            tokio::select! {
-                () = self.0.ended.notified() => {}
-                () = &mut too_long => break,
+        self.shared.state().core.leave(&keys);
+        let finishing = async {
+            while self.shared.state().core.is_acting(&keys) && !(self.has_lost)() {
+                let _ = timeout(POLL_WAIT, self.shared.ended.notified()).await;
             }
-        }
-        let position = |key: &TopicPartition| Some((key.clone(), CommittedOffset::new(revoked.position(key)?)));
-        let positions = keys.iter().filter_map(position).collect();
-        let mut core = self.0.core.lock();
-        for (key, offset) in core.commits(positions) {
-            revoked.commit(&key, offset);
-        }
-        core.release(&keys);
+        };
+        let _ = timeout(self.wait_max, finishing).await;
+        self.shared.release(&keys, "the rebalance cannot wait any longer");
     }
 
     async fn lost(&mut self, partitions: &[TopicPartition]) {
-        self.0.core.lock().release(partitions);
+        self.shared.release(partitions, "the consumer has lost the partition");
     }
 }

@@ -1,4 +1,4 @@
-//! Decides which records are processed, tried again or given up, and which offsets may be committed. Pure: the time
+//! Decides which records are processed, tried again or given up, and which records are done. Pure: the time
 //! comes with each call, and what has to be done is returned as [`Action`]s.
 //!
 //! # Life of a record
@@ -21,7 +21,7 @@ use klamm_types::{Moment, Offset};
 
 use super::headers::DeadLetter;
 use super::retry::{Failure, RetryConfig};
-use crate::consumer::{CommittedOffset, ConsumerRecord, TopicPartition};
+use crate::consumer::{ConsumerRecord, TopicPartition};
 
 /// A partition with this many waiting records is paused.
 const WAITING_MAX: usize = 1000;
@@ -67,10 +67,6 @@ struct Partition {
     waiting: VecDeque<ConsumerRecord>,
     waiting_bytes: usize,
     current: Option<Current>,
-    /// Behind the last record that is done.
-    done: Option<CommittedOffset>,
-    /// As acknowledged by the group's coordinator.
-    committed: Option<Offset>,
     paused: bool,
     /// Nothing is begun any more, because the partition goes to another member.
     leaving: bool,
@@ -90,6 +86,9 @@ pub(super) struct Core {
     /// The limit for the waiting records of all partitions, in bytes.
     memory: usize,
     rewinds: Vec<(TopicPartition, Offset)>,
+    done: Vec<ConsumerRecord>,
+    /// Nothing is begun any more, not even for new partitions.
+    is_stopping: bool,
 }
 
 impl Core {
@@ -104,6 +103,8 @@ impl Core {
             pauses: Vec::new(),
             memory,
             rewinds: Vec::new(),
+            done: Vec::new(),
+            is_stopping: false,
         }
     }
 
@@ -117,7 +118,7 @@ impl Core {
         }
     }
 
-    /// Forgets partitions. What still runs for them has no effect here.
+    /// Forgets partitions. The caller MUST cancel their actions, because the partitions may come back.
     pub fn release<'k>(&mut self, partitions: impl IntoIterator<Item = &'k TopicPartition>) {
         for key in partitions {
             if self.partitions.remove(key).is_some_and(|gone| gone.current.is_some()) {
@@ -136,19 +137,7 @@ impl Core {
     }
 
     pub fn leave_all(&mut self) {
-        self.partitions
-            .values_mut()
-            .for_each(|partition| partition.leaving = true);
-    }
-
-    /// Gives up the actions under way. Their records are not done.
-    pub fn abandon(&mut self) {
-        let partitions = self.partitions.values_mut().filter(|partition| partition.is_acting());
-        for current in partitions.filter_map(|partition| partition.current.as_mut()) {
-            current.stage = Stage::Pausing {
-                until: Moment(u64::MAX),
-            };
-        }
+        self.is_stopping = true;
     }
 
     /// Whether any action is under way for these partitions.
@@ -159,6 +148,10 @@ impl Core {
 
     pub fn is_acting_anywhere(&self) -> bool {
         self.partitions.values().any(Partition::is_acting)
+    }
+
+    pub fn partitions(&self) -> Vec<TopicPartition> {
+        self.partitions.keys().cloned().collect()
     }
 
     /// Whether all records that were read are done.
@@ -216,7 +209,7 @@ impl Core {
         }
     }
 
-    /// The offsets that the consumer MUST seek to before it polls or commits again.
+    /// The offsets that the consumer MUST seek to before it polls again.
     pub fn take_rewinds(&mut self) -> Vec<(TopicPartition, Offset)> {
         std::mem::take(&mut self.rewinds)
     }
@@ -245,7 +238,10 @@ impl Core {
     }
 
     fn go_on(&mut self, at: Moment, key: &TopicPartition) -> Option<Action> {
-        let partition = self.partitions.get_mut(key).filter(|partition| !partition.leaving)?;
+        let partition = self
+            .partitions
+            .get_mut(key)
+            .filter(|partition| !partition.leaving && !self.is_stopping)?;
         let current = partition.current.as_mut()?;
         let letter = match &current.stage {
             Stage::Pausing { until } if *until == at => None,
@@ -281,6 +277,7 @@ impl Core {
         let failures = current.failures;
         if !failure.permanent && failures < self.config.tries_max {
             let until = self.config.next_try(now, failures);
+            tracing::info!(partition = %ticket.partition, failures, error = failure.message(), "a record will be retried");
             self.timers.insert((until, ticket.partition.clone()));
             self.current(ticket)?.stage = Stage::Pausing { until };
             return None;
@@ -323,11 +320,7 @@ impl Core {
     /// The current record is done. Begins the next one.
     fn finish(&mut self, key: &TopicPartition) -> Option<Action> {
         let partition = self.partitions.get_mut(key)?;
-        let record = partition.current.take()?.record;
-        partition.done = Some(CommittedOffset {
-            leader_epoch: record.leader_epoch,
-            ..CommittedOffset::new(Offset(record.offset.0 + 1))
-        });
+        self.done.push(partition.current.take()?.record);
         self.busy -= 1;
         let next = self.begin_next(key);
         self.adjust_pause(key);
@@ -336,7 +329,7 @@ impl Core {
 
     fn begin_next(&mut self, key: &TopicPartition) -> Option<Action> {
         let partition = self.partitions.get_mut(key)?;
-        if partition.leaving || partition.current.is_some() {
+        if self.is_stopping || partition.leaving || partition.current.is_some() {
             return None;
         }
         let record = partition.waiting.pop_front()?;
@@ -370,31 +363,16 @@ impl Core {
         }
     }
 
-    /// The offsets to commit, given the consumer's positions. A position may lie behind the last record, for example
-    /// behind the end of a transaction, and counts if all records before it are done.
-    pub fn commits(
-        &self,
-        positions: BTreeMap<TopicPartition, CommittedOffset>,
-    ) -> BTreeMap<TopicPartition, CommittedOffset> {
-        let due = positions.into_iter().filter_map(|(key, position)| {
-            let partition = self.partitions.get(&key)?;
-            let all_done = partition.current.is_none() && partition.waiting.is_empty();
-            let offset = match partition.done.clone() {
-                Some(done) if !all_done || position.offset <= done.offset => done,
-                None if !all_done => return None,
-                Some(_) | None => position,
-            };
-            (partition.committed != Some(offset.offset)).then_some((key, offset))
-        });
-        due.collect()
+    /// The records that were processed or dead-lettered since the last call.
+    pub fn take_done(&mut self) -> impl Iterator<Item = ConsumerRecord> {
+        self.done.drain(..)
     }
+}
 
-    /// The coordinator has stored these offsets.
-    pub fn committed(&mut self, offsets: &BTreeMap<TopicPartition, Offset>) {
-        for (key, offset) in offsets {
-            if let Some(partition) = self.partitions.get_mut(key) {
-                partition.committed = Some(*offset);
-            }
+impl Action {
+    pub fn ticket(&self) -> &Ticket {
+        match self {
+            Action::Process(ticket, _) | Action::Bury(ticket, ..) => ticket,
         }
     }
 }

@@ -42,9 +42,7 @@ fn shown<'a>(actions: impl IntoIterator<Item = &'a Action>) -> Vec<String> {
 }
 
 fn ticket(action: &Action) -> Ticket {
-    match action {
-        Action::Process(ticket, _) | Action::Bury(ticket, _, _) => ticket.clone(),
-    }
+    action.ticket().clone()
 }
 
 /// Two partitions, with these positions of the consumer.
@@ -75,14 +73,11 @@ impl World {
         self.core.take_in(records.collect())
     }
 
-    /// The offsets to commit now, by partition.
-    fn commits(&self) -> Vec<(i32, i64)> {
-        let position = |partition: i32| CommittedOffset::new(Offset(self.positions[partition as usize]));
-        let positions = [0, 1].map(|partition| (key(partition), position(partition)));
-        let commits = self.core.commits(positions.into());
-        commits
-            .iter()
-            .map(|(key, due)| (key.partition.0, due.offset.0))
+    /// The partitions and offsets of the records that are newly done.
+    fn done(&mut self) -> Vec<(i32, i64)> {
+        self.core
+            .take_done()
+            .map(|record| (record.partition.0, record.offset.0))
             .collect()
     }
 }
@@ -100,9 +95,7 @@ fn a_failing_record_holds_up_only_its_partition() {
     let next = world.core.processed(seconds(0), &ticket(&quick[0]), Ok(())).unwrap();
     assert_eq!(shown([&next]), ["process t-1 1"]);
     assert_eq!(world.core.processed(seconds(0), &ticket(&next), Ok(())), None);
-    // The end of a transaction follows the last record.
-    world.positions[1] = 3;
-    assert_eq!(world.commits(), [(1, 3)]);
+    assert_eq!(world.done(), [(1, 0), (1, 1)]);
 
     assert_eq!(world.core.wake_at(), Some(seconds(1)));
     assert_eq!(world.core.wake(seconds(0)), []);
@@ -120,15 +113,11 @@ fn a_failing_record_holds_up_only_its_partition() {
     let again = world.core.wake(seconds(3));
     let next = world.core.processed(seconds(3), &ticket(&again[0]), Ok(())).unwrap();
     assert_eq!(shown([&next]), ["process t-0 1"]);
-    assert_eq!(world.commits(), [(0, 1), (1, 3)]);
-    world
-        .core
-        .committed(&BTreeMap::from([(key(0), Offset(1)), (key(1), Offset(3))]));
-    assert_eq!(world.commits(), []);
+    assert_eq!(world.done(), [(0, 0)]);
 }
 
 #[test]
-fn an_offset_is_committed_once_the_dead_letter_is_written() {
+fn a_record_is_done_once_the_dead_letter_is_written() {
     let mut world = World::new(2);
     let first = world.read(0, 3);
     world
@@ -142,7 +131,7 @@ fn an_offset_is_committed_once_the_dead_letter_is_written() {
     let mut now = 1;
     for pause in [1, 2, 4] {
         assert_eq!(world.core.buried(seconds(now), &ticket(&letter), false), None);
-        assert_eq!(world.commits(), [(1, 0)]);
+        assert_eq!(world.done(), []);
         assert_eq!(world.core.wake(seconds(now + pause - 1)), []);
         now += pause;
         let again = world.core.wake(seconds(now));
@@ -156,7 +145,7 @@ fn an_offset_is_committed_once_the_dead_letter_is_written() {
     }
     let next = world.core.buried(seconds(now), &ticket(&letter), true).unwrap();
     assert_eq!(shown([&next]), ["process t-0 1"]);
-    assert_eq!(world.commits(), [(0, 1), (1, 0)]);
+    assert_eq!(world.done(), [(0, 0)]);
     // Another try would not help.
     let failure = Err(Failure::permanent("not a number"));
     let letter = world.core.processed(seconds(now), &ticket(&next), failure).unwrap();
@@ -175,11 +164,7 @@ fn a_partition_that_leaves_begins_nothing() {
     assert_eq!(world.core.wake(seconds(9)), []);
     assert_eq!(world.core.processed(seconds(9), &ticket(&working[0]), Ok(())), None);
     assert!(!world.core.is_acting_anywhere());
-    assert_eq!(
-        world.commits(),
-        [(1, 1)],
-        "what was read but not begun is not committed"
-    );
+    assert_eq!(world.done(), [(1, 0)]);
     world.core.release(&[key(0), key(1)]);
     assert!(world.core.is_idle());
     // It comes back, and is read from the committed offset.
@@ -190,6 +175,9 @@ fn a_partition_that_leaves_begins_nothing() {
     assert_eq!(shown(&again), ["process t-1 1"]);
     assert_eq!(world.core.processed(seconds(9), &ticket(&working[0]), Ok(())), None);
     assert!(!world.core.is_idle());
+    world.core.leave_all();
+    world.core.assign(&[key(0)]);
+    assert_eq!(world.read(0, 1), [], "a stopping consumer begins nothing");
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod error;
 mod headers;
 mod replays;
 mod retry;
+mod work;
 
 pub use self::consumer::RetryingConsumer;
 pub use self::error::{ProcessError, RetrySetupError};

@@ -2,6 +2,7 @@
 //! committed offsets of a group without members, which needs no topic or file of its own.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use klamm_types::{Offset, PartitionId};
 
@@ -37,6 +38,12 @@ pub struct Replays {
     client: Client,
     topic: String,
     partitions: BTreeMap<PartitionId, Ranges>,
+}
+
+impl fmt::Debug for Replays {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Replays").finish_non_exhaustive()
+    }
 }
 
 impl Replays {

@@ -1,5 +1,6 @@
 //! How often a record is tried, and how a program says that it failed. Pure.
 
+use std::any::Any;
 use std::error::Error;
 use std::time::Duration;
 
@@ -80,6 +81,17 @@ impl Failure {
         Failure {
             permanent: true,
             ..Failure::from(error)
+        }
+    }
+
+    pub(super) fn of_panic(payload: &(dyn Any + Send)) -> Failure {
+        let text = payload
+            .downcast_ref::<String>()
+            .map(String::as_str)
+            .or(payload.downcast_ref::<&str>().copied());
+        Failure {
+            error: "panic",
+            ..Failure::from(text.unwrap_or("the function panicked"))
         }
     }
 

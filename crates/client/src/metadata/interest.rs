@@ -5,6 +5,13 @@ use std::sync::Arc;
 
 use super::Keeper;
 
+/// Whether naming a missing topic may create it. The client's and the cluster's settings must allow that too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Creation {
+    Allowed,
+    Forbidden,
+}
+
 /// Dropping the value ends the interest in all its topics.
 pub(crate) struct Interest {
     keeper: Arc<Keeper>,
@@ -37,6 +44,13 @@ impl Interest {
             self.keeper.allow_creation(topic);
         }
         is_new
+    }
+
+    pub fn add_with(&mut self, topic: &Arc<str>, creation: Creation) -> bool {
+        match creation {
+            Creation::Allowed => self.add_or_create(topic),
+            Creation::Forbidden => self.add(topic),
+        }
     }
 
     pub fn retain(&mut self, is_used: impl Fn(&str) -> bool) {

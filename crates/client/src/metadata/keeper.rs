@@ -14,6 +14,7 @@ use crate::client::ClientConfig;
 use crate::error::{ConnectError, MetadataError, RequestError, SecurityError};
 use crate::net::backoff::REFUSED_REST;
 use crate::net::{HostPort, Pool};
+use crate::runtime;
 
 /// The shared metadata, and the state of the refresh task.
 pub(crate) struct Keeper {
@@ -160,10 +161,10 @@ impl Keeper {
                 }
                 self.refresh();
                 // Asks again even if nothing changes, because some brokers learn of new topics late.
-                let _ = tokio::time::timeout(self.config.retry_backoff * 5, watch.changed()).await;
+                let _ = runtime::timeout(self.config.retry_backoff * 5, watch.changed()).await;
             }
         };
-        match tokio::time::timeout(timeout, seek).await {
+        match runtime::timeout(timeout, seek).await {
             Ok(outcome) => outcome,
             Err(_) => Err(MetadataError::NoBroker {
                 waited: timeout,
@@ -192,10 +193,10 @@ impl Keeper {
         let mut insistence = Insistence::new(self.config.retry_backoff);
         loop {
             let idle_from = Instant::now();
-            let woken = tokio::time::timeout(self.config.metadata_max_age, self.wake.notified()).await;
+            let woken = runtime::timeout(self.config.metadata_max_age, self.wake.notified()).await;
             let idle = idle_from.elapsed();
             let Some(satisfied) = self.ask(woken.is_ok()).await else {
-                tokio::time::sleep(REFUSED_REST).await;
+                runtime::sleep(REFUSED_REST).await;
                 continue;
             };
             let next = insistence.answered(idle, satisfied);
@@ -203,7 +204,7 @@ impl Keeper {
                 self.refresh();
             }
             let outage = self.state.lock().failing_since.map(|since| since.elapsed());
-            tokio::time::sleep(next.rest.max(outage.map(rest_during).unwrap_or_default())).await;
+            runtime::sleep(next.rest.max(outage.map(rest_during).unwrap_or_default())).await;
         }
     }
 

@@ -17,7 +17,7 @@ use klamm_types::{ErrorCode, LeaderEpoch, NodeId, PartitionId, TopicId};
 use crate::net::HostPort;
 
 pub(crate) use fetch::uncached;
-pub(crate) use interest::Interest;
+pub(crate) use interest::{Creation, Interest};
 pub(crate) use keeper::Keeper;
 
 /// A broker and the address for clients.

@@ -23,6 +23,7 @@ use super::segments::Segments;
 use super::throttle::Throttle;
 use super::tls;
 use crate::error::{RequestError, SecurityError};
+use crate::runtime;
 
 /// How many requests may wait to be written. Further callers wait for a place in the queue.
 const QUEUE_MAX: usize = 64;
@@ -113,8 +114,8 @@ impl Connection {
             throttle: Arc::default(),
             closed: watch::Sender::new(false),
         });
-        tokio::spawn(write_requests(write, Queue::new(outgoing), Arc::clone(&shared)));
-        tokio::spawn(read_answers(read, Arc::clone(&shared)));
+        runtime::spawn(write_requests(write, Queue::new(outgoing), Arc::clone(&shared)));
+        runtime::spawn(read_answers(read, Arc::clone(&shared)));
         Connection { shared, requests }
     }
 
@@ -327,7 +328,7 @@ impl Shared {
             shared: Arc::clone(self),
             requests,
         };
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             if let Some(session) = connection.shared.session.get() {
                 session.renew(&connection).await;
             }
@@ -404,7 +405,7 @@ async fn write_requests(mut write: impl AsyncWrite + Unpin, mut queue: Queue, sh
     for request in queue.close() {
         let _ = request.answer.send(Err(Ended::NotSent));
     }
-    let _ = tokio::time::timeout(FAREWELL_MAX, write.shutdown()).await;
+    let _ = runtime::timeout(FAREWELL_MAX, write.shutdown()).await;
 }
 
 async fn write_all(write: &mut (impl AsyncWrite + Unpin), segments: &mut Segments) -> std::io::Result<()> {

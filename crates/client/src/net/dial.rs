@@ -11,7 +11,6 @@ use klamm_types::ErrorCode;
 use klamm_wire::{ApiKey, ApiVersionsRequest, MetadataRequest, Reader, Request, SaslHandshakeRequest, VersionRange};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
-use tokio::time::timeout_at;
 use tokio_rustls::rustls::ClientConfig;
 
 use super::address::HostPort;
@@ -22,6 +21,7 @@ use super::open::{Deadline, open};
 use super::outages::Outages;
 use super::tls::{self, TlsStream};
 use crate::error::{ConnectError, RequestError, SecurityError, code_from_wire};
+use crate::runtime::{hosted, timeout_at};
 
 const SOFTWARE_NAME: &str = "klamm";
 const SOFTWARE_VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -76,7 +76,7 @@ impl Dialer {
     #[inline(never)]
     pub fn dial<'a>(&'a self, address: &'a HostPort) -> BoxFuture<'a, Result<Connection, ConnectError>> {
         Box::pin(async move {
-            let outcome = self.connect(address).await;
+            let outcome = hosted(Box::pin(self.connect(address))).await;
             self.history.note(address, outcome.as_ref().err());
             outcome
         })

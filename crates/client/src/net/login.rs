@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::connection::Connection;
 use crate::error::{RequestError, SecurityError, code_from_wire};
+use crate::runtime;
 use crate::security::{NoToken, TokenSource};
 
 /// As whom to log in, and how.
@@ -215,7 +216,7 @@ impl Exchange<'_> {
         let scram = scram::Login::new(hash, &self.login.user, password.clone(), &nonce);
         let challenge = self.say(scram.first_message()).await?.message;
         // The broker chooses how long this computes.
-        let answered = tokio::task::spawn_blocking(move || scram.answer(&challenge)).await;
+        let answered = runtime::spawn_blocking(move || scram.answer(&challenge)).await;
         // It is cancelled only if the program ends.
         let answered = answered.map_err(|_| self.connection.not_sent(ApiKey::SaslAuthenticate))?;
         let (message, proof) = answered.map_err(failed)?;

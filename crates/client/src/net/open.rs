@@ -7,11 +7,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::net::{TcpStream, lookup_host};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::address::HostPort;
 use super::race::race;
 use crate::error::ConnectError;
+use crate::runtime::timeout_at;
 
 /// How long to wait for one address before the next is tried as well. The value recommended by RFC 8305, section 8.
 const HEDGE_DELAY: Duration = Duration::from_millis(250);

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use super::HostPort;
 use crate::error::RequestError;
+use crate::runtime::sleep_until;
 
 /// Decides when to try which candidate. Pure: the caller passes the time.
 #[derive(Debug)]

@@ -4,7 +4,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::Instant;
+
+use crate::runtime::{sleep, timeout_at};
 
 #[derive(Debug, Default)]
 pub(crate) struct Throttle {

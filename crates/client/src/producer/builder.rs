@@ -123,19 +123,17 @@ impl ProducerBuilder {
 
     /// # Errors
     /// The settings are out of range or contradict each other.
-    ///
-    /// # Panics
-    /// Outside a tokio runtime.
     pub fn build(self) -> Result<Producer, ProducerConfigError> {
         let mut producer = self.client.producer(self.config)?;
         producer.set_options(self.options);
         Ok(producer)
     }
 
-    /// Creates a producer that writes in transactions, as [`Client::transactional_producer`] does.
+    /// Creates a producer that writes in transactions. Aborts the transaction that an earlier producer with this id has left
+    /// open, and fences that producer. Read the group's committed offsets only after this.
     ///
     /// # Errors
-    /// As for [`Client::transactional_producer`].
+    /// The settings are invalid, the cluster refuses the producer, or no coordinator answered within `api_timeout`.
     pub async fn build_transactional(
         self,
         transactional_id: impl Into<String>,

@@ -42,18 +42,7 @@ pub enum Guarantee {
 }
 
 /// Settings of a [`Producer`](crate::Producer). With the defaults no acknowledged record is lost or duplicated.
-///
-/// ```
-/// use std::time::Duration;
-/// use klamm_client::{Compression, ProducerConfig};
-///
-/// let config = ProducerConfig {
-///     compression: Compression::Zstd,
-///     linger: Duration::from_millis(5),
-///     ..ProducerConfig::default()
-/// };
-/// assert_eq!(config.delivery_timeout, Duration::from_secs(120));
-/// ```
+/// Set them with a [`ProducerBuilder`](crate::ProducerBuilder).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerConfig {
     /// Default [`Acks::All`].

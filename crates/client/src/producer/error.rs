@@ -118,3 +118,30 @@ impl ProduceError {
         }
     }
 }
+
+/// From [`Producer::try_flush`](crate::Producer::try_flush) and `try_close`: some records were not delivered. Their
+/// delivery futures say which ones.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{records} of the producer's records failed, most recently for topic \"{topic}\"")]
+pub struct FlushError {
+    /// The number of failed records.
+    pub records: u64,
+    /// The topic of the last failure.
+    pub topic: Arc<str>,
+    /// The error of the last failure.
+    #[source]
+    pub cause: ProduceError,
+    pub(super) is_uncertain: bool,
+}
+
+impl FlushError {
+    /// Always false: another flush does not send the failed records again.
+    pub fn is_retriable(&self) -> bool {
+        false
+    }
+
+    /// Whether any of the failed records may be in the log.
+    pub fn may_have_had_effect(&self) -> bool {
+        self.is_uncertain
+    }
+}

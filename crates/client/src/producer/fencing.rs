@@ -2,7 +2,7 @@
 
 use super::Producer;
 use super::core::TransactionVersion;
-use super::error::SendError;
+use super::error::{FlushError, SendError};
 use super::record::{DeliveryFuture, ProducerRecord};
 use super::transaction::{Coordinator, TransactionError, TransactionalProducerConfig};
 use crate::client::Client;
@@ -35,6 +35,7 @@ use crate::client::Client;
 /// # })?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[derive(Debug)]
 pub struct FencingProducer {
     producer: Producer,
     can_be_fenced: bool,
@@ -44,7 +45,7 @@ impl Client {
     /// Creates a producer that fences earlier ones with the same transactional id, without transactions.
     ///
     /// # Errors
-    /// As for [`Client::transactional_producer`].
+    /// As for [`build_transactional`](crate::ProducerBuilder::build_transactional).
     pub async fn fencing_producer(
         &self,
         config: TransactionalProducerConfig,
@@ -76,7 +77,15 @@ impl FencingProducer {
         self.producer.send(record).await
     }
 
-    /// Sends all accepted records without lingering. Returns when each is delivered or has failed.
+    /// Works like [`Producer::try_flush`].
+    ///
+    /// # Errors
+    /// Records have failed since the last call.
+    pub async fn try_flush(&self) -> Result<(), FlushError> {
+        self.producer.try_flush().await
+    }
+
+    /// Prefer [`try_flush`](Self::try_flush), which also reports failed records.
     pub async fn flush(&self) {
         self.producer.flush().await;
     }

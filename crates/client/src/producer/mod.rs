@@ -5,14 +5,16 @@ mod config;
 mod core;
 mod error;
 mod exchange;
+mod failures;
 mod fencing;
 mod partitioner;
 mod record;
 mod task;
 mod transaction;
 
+use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -28,12 +30,13 @@ use self::record::Ticket;
 use self::task::{Shared, Task};
 use self::transaction::Coordinator;
 use crate::client::Client;
-use crate::metadata::{Interest, Topic};
+use crate::metadata::{Creation, Interest, Topic};
+use crate::runtime;
 use crate::statistics::ProducerStatistics;
 
 pub use self::builder::ProducerBuilder;
 pub use self::config::{Acks, Guarantee, ProducerConfig, ProducerConfigError};
-pub use self::error::{Effect, ProduceError, SendError};
+pub use self::error::{Effect, FlushError, ProduceError, SendError};
 pub use self::fencing::FencingProducer;
 pub use self::partitioner::{KeyHash, Partitioner, murmur2, partition_for_key};
 pub use self::record::{Delivery, DeliveryFuture, ProducerRecord};
@@ -46,14 +49,14 @@ const SLOW_AFTER: Duration = Duration::from_millis(250);
 /// How long a former leader may still answer once a new one is known.
 const ABANDON_AFTER: Duration = Duration::from_millis(20);
 
-/// Sends records to any number of topics. Created by [`Client::producer_builder`] or [`Client::producer`].
+/// Sends records to any number of topics. Created by [`Client::producer_builder`].
 ///
 /// [`send`](Producer::send) adds a record to a batch and returns a future for its delivery. It waits only while the
 /// buffer is full or the topic is unknown. Records of one partition keep the order of the `send` calls. With the
 /// default guarantee, retries never write a record twice.
 ///
-/// Share it between tasks by reference or in an `Arc`. Call [`close`](Producer::close) at the end: dropping the
-/// producer fails all undelivered records.
+/// Give each task a clone: clones are cheap, and share their batches and connections. Call
+/// [`try_close`](Producer::try_close) at the end, because dropping the last clone fails all undelivered records.
 ///
 /// ```
 /// use klamm_client::{Client, ProducerRecord};
@@ -65,7 +68,7 @@ const ABANDON_AFTER: Duration = Duration::from_millis(20);
 /// let delivery = producer.send(ProducerRecord::to("orders").key("customer-7").value("one apple")).await?;
 /// let delivered = delivery.await?;
 /// println!("partition {}, offset {}", delivered.partition, delivered.offset);
-/// producer.close().await;
+/// producer.try_close().await?;
 /// # cluster.stop().await;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// # })?;
@@ -74,17 +77,44 @@ const ABANDON_AFTER: Duration = Duration::from_millis(20);
 pub struct Producer {
     client: Client,
     shared: Arc<Shared>,
-    task: Option<JoinHandle<()>>,
+    owner: Arc<Owner>,
     config: ProducerConfig,
     options: Options,
+    /// This clone's mark in the shared count of failures.
+    failures_reported: AtomicU64,
+}
+
+impl fmt::Debug for Producer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Producer")
+            .field("config", &self.config)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Clone for Producer {
+    fn clone(&self) -> Producer {
+        Producer {
+            client: self.client.clone(),
+            shared: Arc::clone(&self.shared),
+            owner: Arc::clone(&self.owner),
+            config: self.config.clone(),
+            options: self.options.clone(),
+            failures_reported: AtomicU64::new(self.shared.failures.lock().reported),
+        }
+    }
+}
+
+/// Stops the producer when its last clone is dropped.
+struct Owner {
+    shared: Arc<Shared>,
+    task: Mutex<Option<JoinHandle<()>>>,
     interest: Mutex<Interest>,
 }
 
-impl Drop for Producer {
+impl Drop for Owner {
     fn drop(&mut self) {
-        // The task sees the flag, fails all undelivered records and ends.
-        self.shared.closed.store(true, Ordering::Release);
-        self.shared.wake.notify_one();
+        self.shared.stop();
     }
 }
 
@@ -118,20 +148,26 @@ impl Producer {
         let shared = Arc::new(Shared::new(
             Core::new(core_config, client.cluster()),
             config.buffer_memory,
+            coordinator.is_none().then(Arc::default),
         ));
         let exchange = ExchangeConfig {
             acks: config.acks.code(),
             request_timeout: client.config().request_timeout,
         };
         let task = Task::new(client.clone(), Arc::clone(&shared), exchange, coordinator);
-        let task = tokio::spawn(task.run());
-        Ok(Producer {
-            options: Options::default(),
+        let task = runtime::spawn(task.run());
+        let owner = Owner {
+            shared: Arc::clone(&shared),
+            task: Mutex::new(Some(task)),
             interest: Mutex::new(client.interest()),
+        };
+        Ok(Producer {
             client,
             shared,
-            task: Some(task),
+            owner: Arc::new(owner),
             config,
+            options: Options::default(),
+            failures_reported: AtomicU64::new(0),
         })
     }
 
@@ -195,16 +231,17 @@ impl Producer {
             headers: &record.headers,
         };
         let mut core = self.shared.core();
-        // The task sets the flag before it takes the lock for the last time.
-        if self.shared.closed.load(Ordering::Acquire) {
+        // Closing sets the flag before it takes the lock for the last flush.
+        if self.shared.closing.load(Ordering::Acquire) {
+            self.shared.memory.add_permits(size);
             return Err(SendError::Closed);
         }
         let topic_count = core.topic_count();
-        let appended = core.append(self.client.now(), topic, new, Ticket::new);
+        let appended = core.append(self.client.now(), topic, new, || Ticket::new(Arc::clone(&topic.name)));
         let is_new_topic = core.topic_count() > topic_count;
         drop(core);
         if is_new_topic {
-            self.interest.lock().add(&topic.name);
+            self.owner.interest.lock().add(&topic.name);
         }
         let appended = match appended {
             Ok(appended) => appended,
@@ -216,10 +253,8 @@ impl Producer {
         if appended.wake {
             self.shared.wake.notify_one();
         }
-        let name = Arc::clone(&topic.name);
         Ok(DeliveryFuture::new(
-            &appended.ticket,
-            name,
+            appended.ticket,
             appended.partition,
             appended.index,
             timestamp,
@@ -231,7 +266,7 @@ impl Producer {
             return Ok(Arc::clone(topic));
         }
         self.client
-            .wait_for_topic(name, self.config.max_block)
+            .wait_for_topic(name, self.config.max_block, Creation::Allowed)
             .await
             .map_err(SendError::Topic)
     }
@@ -251,7 +286,7 @@ impl Producer {
         let waiting = Waiting::begin(&self.shared.waiting);
         self.shared.wake.notify_one();
         let waited = self.config.max_block;
-        let acquired = tokio::time::timeout(waited, self.shared.memory.acquire_many(permits)).await;
+        let acquired = runtime::timeout(waited, self.shared.memory.acquire_many(permits)).await;
         drop(waiting);
         match acquired {
             Ok(Ok(permit)) => {
@@ -269,7 +304,7 @@ impl Producer {
         ProducerStatistics {
             records_accepted: core.records_accepted,
             records_delivered: self.shared.records_delivered.load(Ordering::Relaxed),
-            records_failed: self.shared.records_failed.load(Ordering::Relaxed),
+            records_failed: self.shared.failures.lock().records,
             requests: core.requests_sent,
             batches_retried: core.batches_retried,
             buffered_bytes: self
@@ -279,23 +314,54 @@ impl Producer {
         }
     }
 
-    /// Sends all accepted records without lingering. Returns when each is delivered or has failed. Cancelling the call
+    /// Sends all accepted records without lingering, and returns when each is delivered or has failed. Cancelling the call
     /// does not stop the deliveries.
+    ///
+    /// # Errors
+    /// Records have failed since this clone's last `try_flush`, whichever clone has sent them. Each clone reports a failure
+    /// once, so a task that relies on the result needs its own clone. A new clone skips the failures that are already reported.
+    pub async fn try_flush(&self) -> Result<(), FlushError> {
+        self.report_after(self.flush()).await
+    }
+
+    /// Delivers all accepted records, and stops the producer with all its clones. Takes at most `delivery_timeout`. After a
+    /// cancelled call, `send` fails, and the deliveries continue until the last clone is dropped.
+    ///
+    /// # Errors
+    /// As for [`try_flush`](Producer::try_flush). The producer is closed nevertheless.
+    pub async fn try_close(&self) -> Result<(), FlushError> {
+        self.report_after(self.shut_down()).await
+    }
+
+    async fn report_after(&self, work: impl Future<Output = ()>) -> Result<(), FlushError> {
+        // Calls that overlap on one clone all report a failure.
+        let mark = self.failures_reported.load(Ordering::Relaxed);
+        work.await;
+        let mut failures = self.shared.failures.lock();
+        self.failures_reported.store(failures.records, Ordering::Relaxed);
+        failures.report(mark)
+    }
+
+    async fn shut_down(&self) {
+        self.shared.closing.store(true, Ordering::Release);
+        self.flush().await;
+        self.shared.stop();
+        let task = self.owner.task.lock().take();
+        if let Some(task) = task {
+            let _ = task.await;
+        }
+    }
+
+    /// Prefer [`try_flush`](Producer::try_flush), which also reports failed records.
     pub async fn flush(&self) {
         let tickets = self.shared.core().flush();
         self.shared.wake.notify_one();
         join_all(tickets.into_iter().map(Ticket::ended)).await;
     }
 
-    /// Delivers all accepted records and stops the producer. Takes at most `delivery_timeout`. The call is not
-    /// cancel-safe: cancelling it drops the producer, which fails the undelivered records.
-    pub async fn close(mut self) {
-        self.flush().await;
-        self.shared.closed.store(true, Ordering::Release);
-        self.shared.wake.notify_one();
-        if let Some(task) = self.task.take() {
-            let _ = task.await;
-        }
+    /// Prefer [`try_close`](Producer::try_close), which also reports failed records.
+    pub async fn close(self) {
+        self.shut_down().await;
     }
 }
 

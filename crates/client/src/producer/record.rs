@@ -1,5 +1,6 @@
 //! The record to send, and the future of its delivery, which `send` returns.
 
+use std::fmt;
 use std::future::Future;
 use std::ops::Range;
 use std::pin::Pin;
@@ -16,6 +17,7 @@ use tokio::sync::oneshot;
 
 use super::core::{Share, Written};
 use super::error::{Effect, ProduceError};
+use super::failures::FailedBatch;
 
 /// A record to send.
 ///
@@ -103,7 +105,7 @@ pub struct Delivery {
     pub timestamp: Timestamp,
 }
 
-type BatchOutcome = Result<Written, ProduceError>;
+type BatchOutcome = Result<Written, Arc<FailedBatch>>;
 
 /// The result of a ticket's records.
 #[derive(Clone)]
@@ -134,14 +136,16 @@ struct Unresolved {
 /// Passes a batch's result to everyone waiting for it. Clones share the result.
 #[derive(Clone)]
 pub(super) struct Ticket {
+    pub topic: Arc<str>,
     unresolved: Arc<Mutex<Option<Unresolved>>>,
     outcome: Shared<oneshot::Receiver<Outcome>>,
 }
 
 impl Ticket {
-    pub fn new() -> Ticket {
+    pub fn new(topic: Arc<str>) -> Ticket {
         let (sender, receiver) = oneshot::channel();
         Ticket {
+            topic,
             unresolved: Arc::new(Mutex::new(Some(Unresolved {
                 sender,
                 parts: Vec::new(),
@@ -174,7 +178,7 @@ impl Ticket {
 }
 
 /// Resolves to the position of a written record, or to the reason why it was not written. Dropping it does not stop the
-/// delivery.
+/// delivery. A failure is then logged, and [`try_flush`](crate::Producer::try_flush) reports it in any case.
 #[must_use = "a record can fail after it was queued; await this future to find out"]
 pub struct DeliveryFuture {
     pub(super) outcome: Shared<oneshot::Receiver<Outcome>>,
@@ -185,11 +189,19 @@ pub struct DeliveryFuture {
     pub(super) timestamp: Timestamp,
 }
 
+impl fmt::Debug for DeliveryFuture {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DeliveryFuture")
+            .field("topic", &self.topic)
+            .finish_non_exhaustive()
+    }
+}
+
 impl DeliveryFuture {
-    pub(super) fn new(ticket: &Ticket, topic: Arc<str>, partition: PartitionId, index: i32, at: Timestamp) -> Self {
+    pub(super) fn new(ticket: Ticket, partition: PartitionId, index: i32, at: Timestamp) -> Self {
         DeliveryFuture {
-            outcome: ticket.outcome.clone(),
-            topic,
+            outcome: ticket.outcome,
+            topic: ticket.topic,
             partition,
             index,
             timestamp: at,
@@ -209,18 +221,13 @@ impl Future for DeliveryFuture {
         let Poll::Ready(received) = self.outcome.poll_unpin(context) else {
             return Poll::Pending;
         };
-        // The ticket was dropped without a result because the producer is gone.
-        let closed = (
-            Err(ProduceError::Closed {
+        let Some((outcome, index)) = received.ok().and_then(|outcome| outcome.of(self.index)) else {
+            // The ticket was dropped without a result because the producer is gone.
+            return Poll::Ready(Err(ProduceError::Closed {
                 effect: Effect::Possible,
-            }),
-            0,
-        );
-        let (outcome, index) = received
-            .ok()
-            .and_then(|outcome| outcome.of(self.index))
-            .unwrap_or(closed);
-        Poll::Ready(outcome.map(|written| Delivery {
+            }));
+        };
+        Poll::Ready(outcome.map_err(|batch| batch.observe()).map(|written| Delivery {
             topic: Arc::clone(&self.topic),
             partition: self.partition,
             offset: match written.base_offset {

@@ -12,8 +12,9 @@ use klamm_types::{Moment, NodeId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, watch};
 
-use super::core::{Core, Effect, Event, Identity, Request};
+use super::core::{Completed, Core, Effect, Event, Identity, Request};
 use super::exchange::{ExchangeConfig, Exchanged, ask_identity, failed, finish, submit};
+use super::failures::{FailedBatch, FailureLog, Failures};
 use super::record::Ticket;
 use super::transaction::Coordinator;
 use crate::client::Client;
@@ -21,6 +22,7 @@ use crate::consumer::TopicPartition;
 use crate::metadata::{Broker, Cluster};
 use crate::net::Connection;
 use crate::net::backoff::REFUSED_REST;
+use crate::runtime;
 
 /// A broker that doesn't answer a request for a producer id within this time is skipped.
 const IDENTITY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,27 +35,80 @@ pub(super) struct Shared {
     pub memory: Semaphore,
     /// How many callers wait for buffer memory.
     pub waiting: AtomicUsize,
-    pub closed: AtomicBool,
+    /// `send` accepts no more records.
+    pub closing: AtomicBool,
+    /// The core is aborted, and MUST NOT be polled again.
+    closed: AtomicBool,
     pub records_delivered: AtomicU64,
-    pub records_failed: AtomicU64,
+    pub failures: Mutex<Failures>,
+    /// A transactional producer has no log, because its commits report failures.
+    log: Mutex<Option<Arc<FailureLog>>>,
 }
 
 impl Shared {
-    pub fn new(core: Core<Ticket>, buffer_memory: usize) -> Shared {
+    pub fn new(core: Core<Ticket>, buffer_memory: usize, log: Option<Arc<FailureLog>>) -> Shared {
         Shared {
             core: Mutex::new(core),
             wake: Notify::new(),
             memory: Semaphore::new(buffer_memory),
             waiting: AtomicUsize::new(0),
+            closing: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             records_delivered: AtomicU64::new(0),
-            records_failed: AtomicU64::new(0),
+            failures: Mutex::default(),
+            log: Mutex::new(log),
         }
     }
 
     /// The lock must not be held across an await.
     pub fn core(&self) -> MutexGuard<'_, Core<Ticket>> {
         self.core.lock()
+    }
+
+    /// Fails all undelivered records, and ends the task. The failures are logged before this returns, because the process
+    /// may be about to exit.
+    pub fn stop(&self) {
+        let mut effects = Vec::new();
+        let mut core = self.core();
+        self.closing.store(true, Ordering::Release);
+        self.closed.store(true, Ordering::Release);
+        core.abort(&mut effects);
+        self.count(&effects);
+        drop(core);
+        let log = self.log.lock().take();
+        for effect in effects {
+            if let Effect::Complete(completed) = effect {
+                self.complete(completed, log.as_ref());
+            }
+        }
+        // Callers that wait for buffer memory get an error.
+        self.memory.close();
+        self.wake.notify_one();
+    }
+
+    /// The caller MUST hold the core's lock, so that a flush finds each batch either in the core or in the counters.
+    fn count(&self, effects: &[Effect<Ticket>]) {
+        for effect in effects {
+            let Effect::Complete(completed) = effect else { continue };
+            let records = completed.share.records.len() as u64;
+            match &completed.outcome {
+                Ok(_) => _ = self.records_delivered.fetch_add(records, Ordering::Relaxed),
+                Err(error) => self.failures.lock().add(&completed.ticket.topic, records, error),
+            }
+        }
+    }
+
+    fn complete(&self, completed: Completed<Ticket>, log: Option<&Arc<FailureLog>>) {
+        let outcome = completed.outcome.map_err(|error| {
+            Arc::new(FailedBatch {
+                error,
+                topic: Arc::clone(&completed.ticket.topic),
+                unobserved_records: AtomicU64::new(completed.share.records.len() as u64),
+                log: log.cloned(),
+            })
+        });
+        completed.ticket.resolve(completed.share, outcome);
+        self.memory.add_permits(completed.reserved);
     }
 }
 
@@ -77,15 +132,10 @@ pub(super) struct Task {
     identity_attempts: usize,
 }
 
-/// Fails all undelivered records. This also runs if the task's runtime shuts down before the producer is closed.
+/// The task's runtime may shut down before the producer is closed.
 impl Drop for Task {
     fn drop(&mut self) {
-        self.shared.closed.store(true, Ordering::Release);
-        self.shared.core().abort(&mut self.effects);
-        self.effects.retain(|effect| matches!(effect, Effect::Complete(_)));
-        self.perform();
-        // Callers that wait for buffer memory get an error.
-        self.shared.memory.close();
+        self.shared.stop();
     }
 }
 
@@ -125,15 +175,20 @@ impl Task {
     /// Passes all events to the core and carries out its effects.
     fn step(&mut self) -> Option<Moment> {
         let now = self.client.now();
-        let wake_at = {
+        let (wake_at, log) = {
             let mut core = self.shared.core();
+            if self.shared.closed.load(Ordering::Acquire) {
+                return Some(now);
+            }
             core.hurry = self.shared.waiting.load(Ordering::Relaxed) > 0;
             for event in self.events.drain(..) {
                 core.handle(now, event, &mut self.effects);
             }
-            core.poll(now, &mut self.effects)
+            let wake_at = core.poll(now, &mut self.effects);
+            self.shared.count(&self.effects);
+            (wake_at, self.shared.log.lock().clone())
         };
-        self.perform();
+        self.perform(log.as_ref());
         wake_at
     }
 
@@ -166,7 +221,7 @@ impl Task {
         }
     }
 
-    fn perform(&mut self) {
+    fn perform(&mut self, log: Option<&Arc<FailureLog>>) {
         for effect in std::mem::take(&mut self.effects) {
             match effect {
                 Effect::Dial(node) => self.dial(node),
@@ -183,16 +238,7 @@ impl Task {
                 }
                 Effect::AskIdentity => self.ask_identity(),
                 Effect::AddPartitions { identity, partitions } => self.add_partitions(identity, partitions),
-                Effect::Complete(completed) => {
-                    let counter = if completed.outcome.is_ok() {
-                        &self.shared.records_delivered
-                    } else {
-                        &self.shared.records_failed
-                    };
-                    counter.fetch_add(completed.share.records.len() as u64, Ordering::Relaxed);
-                    completed.ticket.resolve(completed.share, completed.outcome);
-                    self.shared.memory.add_permits(completed.reserved);
-                }
+                Effect::Complete(completed) => self.shared.complete(completed, log),
             }
         }
     }
@@ -211,7 +257,7 @@ impl Task {
                         // brokers may count failed logins.
                         Some(reason) => {
                             warn_of_refusal(node, reason);
-                            tokio::time::sleep(REFUSED_REST).await;
+                            runtime::sleep(REFUSED_REST).await;
                         }
                         None => tracing::debug!(%error, "connecting to broker {node} failed"),
                     }

@@ -58,6 +58,7 @@ pub(super) const CONSUMER: &[Row<ConsumerBuilder>] = &[
     (&["auto.commit.interval.ms"], |b, v| Ok(b.auto_commit_interval(Some(v.millis()?)))),
     (&["enable.auto.commit"], auto_commit),
     (&["enable.auto.offset.store"], |b, v| Ok(b.store_offsets_manually(!v.flag()?))),
+    (&["allow.auto.create.topics"], |b, v| Ok(b.auto_create_topics(v.flag()?))),
     (&["auto.offset.reset"], offset_reset),
     (&["isolation.level"], isolation),
     (&["client.rack"], |b, v| Ok(b.rack(v.text))),

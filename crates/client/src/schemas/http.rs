@@ -8,10 +8,10 @@ use klamm_http_client::header::{ACCEPT, CONTENT_TYPE};
 use klamm_http_client::{Address, Client, Error, Method, Proxies, Request, Scheme, without_credentials};
 use klamm_security::tls::{ClientFiles, client_config};
 use serde::Deserialize;
-use tokio::time::timeout;
 
 use super::error::RegistryError;
 use crate::Security;
+use crate::runtime::{hosted, timeout};
 
 /// For everything from the host name to the end of the answer, at one address.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,7 +78,7 @@ impl Http {
         Box::pin(async move {
             let mut failure = None;
             for address in &self.addresses {
-                let asked = self.ask_at(address, method, path, json);
+                let asked = hosted(Box::pin(self.ask_at(address, method, path, json)));
                 let answered = match timeout(TIMEOUT, asked).await {
                     Ok(answered) => answered,
                     Err(_) => Err(unreachable(address, io::ErrorKind::TimedOut.into())),

@@ -11,7 +11,9 @@ use klamm_security::Secret;
 use klamm_security::sasl::oauthbearer::is_token;
 use klamm_security::sasl::provider::{BadLocation, ClientCredentials, FetchError, Granted, Location, fetch};
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
+
+use crate::runtime::{sleep, timeout};
 
 type Cause = Box<dyn Error + Send + Sync>;
 

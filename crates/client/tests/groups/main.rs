@@ -8,9 +8,12 @@ mod commits;
 mod dead_letters;
 mod failover;
 mod member;
+mod processing;
 mod programs;
 mod readme;
 mod rebalance;
 #[path = "../cluster/support.rs"]
 mod support;
+mod tracking;
 mod turmoil;
+mod warnings;

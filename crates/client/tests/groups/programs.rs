@@ -1,31 +1,34 @@
-//! Consumers in programs that drop them, block their threads, misspell a topic or fail on a record.
+//! Consumers in programs that drop them, block their threads, misspell a topic or have no runtime.
 
-use std::future::pending;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake};
 use std::time::Duration;
 
 use klamm_client::{
-    Client, ConsumeError, ConsumerBuilder, ErrorCode, GroupProtocol, MetadataError, Offset, OffsetReset, ProcessError,
+    Client, ConsumeError, ConsumerBuilder, ErrorCode, GroupProtocol, MetadataError, Offset, OffsetReset,
     ProducerRecord, blocking,
 };
 use tokio::time::timeout;
 
 use crate::member::{Scene, WAIT, read};
-use crate::support::client;
+use crate::support::{client, fresh_name};
 
-async fn filled(name: &str, partitions: i32, count: i64) -> Scene {
+pub async fn filled(name: &str, partitions: i32, count: i64) -> Scene {
     let scene = Scene::new(&client().await, GroupProtocol::Classic, name, partitions).await;
     scene.fill(count).await;
     scene
 }
 
-fn builder(client: &Client, group: &str) -> ConsumerBuilder {
+pub fn builder(client: &Client, group: &str) -> ConsumerBuilder {
     client
         .consumer_builder()
         .group(group)
         .offset_reset(OffsetReset::Earliest)
+        .heartbeat_interval(Duration::from_millis(100))
 }
 
-async fn committed(scene: &Scene) -> Vec<i64> {
+pub async fn committed(scene: &Scene) -> Vec<i64> {
     let offsets = scene.client.admin().list_group_offsets(&scene.group).await.unwrap();
     offsets.values().map(|committed| committed.offset.0).collect()
 }
@@ -73,40 +76,6 @@ async fn a_member_outlasts_a_blocked_thread_and_leaves_when_it_is_dropped() {
     ));
 }
 
-#[tokio::test]
-async fn processing_stops_at_the_first_failure_and_commits_only_finished_records() {
-    let scene = filled("process", 2, 200).await;
-    // So little memory makes the consumer read waiting records again.
-    let small = builder(&scene.client, &scene.group).buffer_memory(4096);
-    let next = parking_lot::Mutex::new([0, 0]);
-    let processing = small.process([scene.topic.as_str()], pending(), async |record| {
-        tokio::task::yield_now().await;
-        let next = &mut next.lock()[record.partition.0 as usize];
-        assert_eq!(record.offset.0, *next);
-        if (record.partition.0, record.offset.0) == (1, 150) {
-            return Err("no such customer".into());
-        }
-        *next += 1;
-        Ok(())
-    });
-    let failure = timeout(WAIT, processing).await.unwrap().unwrap_err();
-    assert!(
-        matches!(
-            failure,
-            ProcessError::Failed {
-                offset: Offset(150),
-                ..
-            }
-        ),
-        "{failure}"
-    );
-    let (committed, next) = (committed(&scene).await, *next.lock());
-    assert_eq!(
-        (committed.iter().sum::<i64>(), committed.last()),
-        (next[0] + 150, Some(&150))
-    );
-}
-
 #[test]
 fn a_program_without_async_code_produces_and_consumes() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -124,4 +93,55 @@ fn a_program_without_async_code_produces_and_consumes() {
     assert_eq!(consumer.poll(Duration::ZERO).unwrap(), []);
     consumer.close().unwrap();
     assert_eq!(client.block_on(committed(&scene)), [1]);
+
+    // The async types work without a runtime, and outlive the blocking client.
+    let producer = client.producer_builder().build().unwrap();
+    drop(client);
+    without_tokio(async {
+        drop(producer.send(ProducerRecord::to(fresh_name("created"))).await.unwrap());
+        producer.try_close().await.unwrap();
+        let client = Client::builder(&scene.client.config().bootstrap)
+            .connect()
+            .await
+            .unwrap();
+        let mut producer = client
+            .producer_builder()
+            .build_transactional(&scene.group)
+            .await
+            .unwrap();
+        let transaction = producer.begin().await.unwrap();
+        drop(
+            transaction
+                .send(ProducerRecord::to(scene.topic.as_str()))
+                .await
+                .unwrap(),
+        );
+        transaction.commit().await.unwrap();
+        let (stop, stopped) = tokio::sync::watch::channel(());
+        let stopped = async { stopped.clone().changed().await.unwrap() };
+        let processing =
+            builder(&client, &scene.group).process([scene.topic.as_str()], stopped, async |_| Ok(stop.send(())?));
+        processing.await.unwrap();
+        let offsets = client.admin().list_group_offsets(&scene.group).await.unwrap();
+        assert!(offsets[&scene.partition(0)].offset >= Offset(2));
+    });
+}
+
+fn without_tokio<T>(future: impl Future<Output = T>) -> T {
+    struct Unpark(std::thread::Thread);
+
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+
+    let waker = Arc::new(Unpark(std::thread::current())).into();
+    let mut future = pin!(future);
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(output) => return output,
+            Poll::Pending => std::thread::park(),
+        }
+    }
 }

@@ -183,7 +183,7 @@ async fn run_the_readme(client: &Client, topic: &str, seed: u64, blow: &Blow) {
     };
     let has_joined = Mutex::new(false);
     let members = || {
-        let consume = readme::consume(client, topic, |record| note(&billed, &record)).boxed_local();
+        let consume = readme::consume(client, topic, |record| note(&billed, record)).boxed_local();
         select_all([
             consume,
             readme::work(client, topic, |record| note(&done, record)).boxed_local(),
@@ -194,7 +194,7 @@ async fn run_the_readme(client: &Client, topic: &str, seed: u64, blow: &Blow) {
         blow.take().await;
         let second = readme::consume(client, topic, |record| {
             *has_joined.lock() = true;
-            note(&billed, &record);
+            note(&billed, record);
         });
         select_all([
             second.boxed_local(),

@@ -12,10 +12,11 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join, join_all, join5};
 use futures_util::{StreamExt, stream};
 use klamm_types::ErrorCode;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::{Admin, AdminError, ClusterBroker, ConfigResource, GroupListing, Kind, Mirror, TopicDescription};
 use crate::error::RequestError;
+use crate::runtime::timeout_at;
 
 /// The time for one request, including its retries. Brokers wait two seconds for each other.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);

@@ -151,6 +151,9 @@ impl Core {
                 });
                 partition.phase = Phase::Fetch;
                 self.moved = true;
+                if std::mem::take(&mut partition.is_resetting) && self.commits_by_itself {
+                    self.resets.insert(part.partition.clone());
+                }
             }
             // No record has this timestamp or a later one.
             (None, Start::Timestamp(_)) => {

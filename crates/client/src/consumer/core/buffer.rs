@@ -133,6 +133,9 @@ impl Core {
     /// The next batch with records to return. Hidden batches before it are skipped. Partitions take turns, one batch
     /// each.
     pub fn lease(&mut self) -> Option<Lease> {
+        if !self.resets.is_empty() || self.unfinished.is_full() {
+            return None;
+        }
         loop {
             let (key, partition) = self.next_ready()?;
             let key = key.clone();

@@ -4,12 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_types::LeaderEpoch;
 
-use super::Core;
 use super::partition::{Partition, Phase, Position};
+use super::{Core, Lease};
 use crate::consumer::config::{OffsetReset, Start};
 use crate::consumer::error::ConsumeError;
 use crate::consumer::group::{Begin, CommittedOffset};
-use crate::consumer::record::TopicPartition;
+use crate::consumer::record::{ConsumerRecord, TopicPartition};
+
+/// How the consumer learns that the program has processed a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::consumer) enum Marking {
+    /// The program asks for more records, commits, or closes the consumer.
+    NextPoll,
+    /// The program stores the offset of this record or a later one.
+    Stored,
+    /// The program marks this record as done.
+    Tracked,
+}
 
 impl Core {
     /// Adds a partition that waits for its committed offset.
@@ -37,7 +48,10 @@ impl Core {
                 }
             }
             (Begin::Nothing, OffsetReset::Earliest) => partition.begin(Start::Earliest),
-            (Begin::Nothing, OffsetReset::Latest) => partition.begin(Start::Latest),
+            (Begin::Nothing, OffsetReset::Latest) => {
+                partition.begin(Start::Latest);
+                partition.is_resetting = true;
+            }
             (Begin::Nothing, OffsetReset::Error) => {
                 partition.phase = Phase::Stopped(ConsumeError::NoCommittedOffset { partition: key.clone() });
             }
@@ -53,9 +67,28 @@ impl Core {
         self.unadopted = true;
     }
 
+    /// The offsets that the caller MUST commit before it takes more records. Without that commit, a restart would reset to a
+    /// later end, and skip the records that the program has received but not finished.
+    pub fn take_resets(&mut self) -> BTreeMap<TopicPartition, CommittedOffset> {
+        if self.resets.is_empty() {
+            return BTreeMap::new();
+        }
+        let resets = std::mem::take(&mut self.resets);
+        let mut offsets = self.committable(|partition| partition.position);
+        offsets.retain(|key, _| resets.contains(key));
+        offsets
+    }
+
+    /// Called with the records that `hand_out` has accepted.
+    pub fn note_returned(&mut self, lease: &Lease, records: &[ConsumerRecord]) {
+        if self.marking == Marking::Tracked {
+            self.unfinished.add(&lease.partition, lease.position, records);
+        }
+    }
+
     /// Marks everything returned so far as processed, because the program polls again.
     pub fn mark_processed(&mut self) {
-        if self.stores_manually {
+        if self.marking != Marking::NextPoll {
             return;
         }
         let mark = |partition: &mut Partition| partition.processed = partition.position;
@@ -81,18 +114,20 @@ impl Core {
             .is_some_and(|position| offset.offset <= position.offset);
         // After a rebalance, a late record may lie below the offset at which the partition has started.
         let is_late = partition.first_returned.is_none_or(|first| offset.offset <= first);
-        if is_returned
-            && !is_late
-            && partition
-                .processed
-                .is_none_or(|processed| processed.offset < offset.offset)
+        if !is_returned || is_late {
+            return false;
+        }
+        self.unfinished.finish_below(key, offset.offset);
+        if partition
+            .processed
+            .is_none_or(|processed| processed.offset < offset.offset)
         {
             partition.processed = Some(Position {
                 offset: offset.offset,
                 epoch: offset.leader_epoch,
             });
         }
-        is_returned && !is_late
+        true
     }
 
     /// Marks what lies below these offsets as processed, because the program commits them itself: auto commit must not
@@ -109,6 +144,9 @@ impl Core {
             let handed_out = partition
                 .position
                 .is_some_and(|position| committed.offset <= position.offset);
+            if handed_out {
+                self.unfinished.finish_below(key, committed.offset);
+            }
             if further && handed_out {
                 partition.processed = Some(Position {
                     offset: committed.offset,
@@ -145,18 +183,21 @@ impl Core {
 
     /// The offsets up to which the program has processed its records.
     pub fn processed(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
-        self.committable(|partition| partition.processed)
-    }
-
-    /// The offsets up to which records were returned, or stored if the program stores them.
-    pub fn consumed(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
-        if self.stores_manually {
-            self.processed()
-        } else {
-            self.committable(|partition| partition.position)
+        match self.marking {
+            Marking::NextPoll | Marking::Stored => self.committable(|partition| partition.processed),
+            Marking::Tracked => self.committable(|partition| partition.position),
         }
     }
 
+    /// The offsets up to which records were returned, or processed if the program marks its records.
+    pub fn consumed(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
+        match self.marking {
+            Marking::NextPoll => self.committable(|partition| partition.position),
+            Marking::Stored | Marking::Tracked => self.processed(),
+        }
+    }
+
+    /// No offset passes an unfinished record.
     fn committable(&self, of: impl Fn(&Partition) -> Option<Position>) -> BTreeMap<TopicPartition, CommittedOffset> {
         let offset = |position: Position| CommittedOffset {
             leader_epoch: position.epoch,
@@ -164,7 +205,7 @@ impl Core {
         };
         let known = self.partitions.iter();
         known
-            .filter_map(|(key, partition)| Some((key.clone(), offset(of(partition)?))))
+            .filter_map(|(key, partition)| Some((key.clone(), offset(self.unfinished.limit(key, of(partition)?)))))
             .collect()
     }
 }

@@ -119,6 +119,7 @@ impl Core {
         (partition.high_watermark, partition.readable_end, partition.log_start) = (None, None, None);
         // The old position must not be committed for the new topic.
         partition.processed = None;
+        self.unfinished.forget(key);
         if let Some(position) = partition.position.take() {
             self.drop_buffer(key);
             tracing::warn!(partition = %key, "the topic was replaced by another of the same name");
@@ -136,6 +137,7 @@ impl Core {
         tracing::warn!(partition = %key, offset = %position.offset, ?start, "the position is out of range");
         if let Some(partition) = self.partitions.get_mut(key) {
             partition.phase = Phase::Lookup { start, asked: None };
+            partition.is_resetting = start == Start::Latest;
         }
     }
 

@@ -34,6 +34,7 @@ mod schedule;
 mod source;
 #[cfg(test)]
 mod tests;
+mod unfinished;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,7 +44,9 @@ use bytes::Bytes;
 use klamm_types::{ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, Moment, NodeId, Offset, Timestamp, TopicId};
 
 pub(super) use self::buffer::{Aborted, Lease, Visibility, admit};
+pub(super) use self::group::Marking;
 use self::partition::Partition;
+use self::unfinished::Unfinished;
 use super::config::{IsolationLevel, OffsetReset, Start};
 use super::record::TopicPartition;
 use crate::error::RequestError;
@@ -252,8 +255,13 @@ pub(super) struct Core {
     troubled: Option<Vec<TopicPartition>>,
     /// The partitions whose positions have moved since `mark_processed`; `None` if any position may have moved.
     unprocessed: Option<Vec<TopicPartition>>,
-    /// Only `store` marks records as processed.
-    pub stores_manually: bool,
+    pub marking: Marking,
+    /// Empty unless `marking` is `Tracked`.
+    pub unfinished: Unfinished,
+    /// Whether the consumer commits without being asked to.
+    pub commits_by_itself: bool,
+    /// Partitions that `offset_reset` has moved to their ends. No record is returned until `take_resets`.
+    resets: BTreeSet<TopicPartition>,
     /// The program has freed memory or emptied a buffer, so `poll` may have a request to send.
     has_room: bool,
     /// The partition whose batch is returned next.
@@ -285,7 +293,10 @@ impl Core {
             ready: BTreeSet::new(),
             troubled: None,
             unprocessed: None,
-            stores_manually: false,
+            marking: Marking::NextPoll,
+            unfinished: Unfinished::default(),
+            commits_by_itself: false,
+            resets: BTreeSet::new(),
             has_room: false,
             turn: None,
             moved: false,
@@ -307,6 +318,8 @@ impl Core {
     pub fn unassign(&mut self, key: &TopicPartition) {
         self.drop_buffer(key);
         self.partitions.remove(key);
+        self.unfinished.forget(key);
+        self.resets.remove(key);
     }
 
     /// Moves the position. False if the partition is not assigned.
@@ -321,8 +334,12 @@ impl Core {
             Start::Latest | Start::Timestamp(_) => false,
         };
         partition.begin(start);
-        if self.stores_manually {
-            partition.processed = None;
+        self.resets.remove(key);
+        match (self.marking, start) {
+            (Marking::Stored, _) => partition.processed = None,
+            (Marking::Tracked, Start::Offset(to)) => self.unfinished.forget_from(key, to),
+            (Marking::Tracked, Start::Earliest) => self.unfinished.forget(key),
+            (Marking::Tracked | Marking::NextPoll, _) => {}
         }
         if repeats_all {
             partition.unsettled = None;

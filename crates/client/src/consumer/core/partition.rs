@@ -76,6 +76,8 @@ pub(super) struct Partition {
     pub unsettled: Option<Offset>,
     /// The first record that was returned since the partition was assigned or moved.
     pub first_returned: Option<Offset>,
+    /// The current lookup is a reset to the end of the log.
+    pub is_resetting: bool,
     pub buffer: VecDeque<Buffered>,
     pub buffered_bytes: usize,
     /// The data after the buffer is damaged.
@@ -108,6 +110,7 @@ impl Partition {
             processed: None,
             unsettled: None,
             first_returned: None,
+            is_resetting: false,
             buffer: VecDeque::new(),
             buffered_bytes: 0,
             fault: None,
@@ -143,6 +146,7 @@ impl Partition {
             }
         };
         self.first_returned = None;
+        self.is_resetting = false;
         self.retry_at = Moment::default();
         self.failing = None;
     }

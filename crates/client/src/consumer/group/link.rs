@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, LazyLock, mpsc};
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -20,7 +20,8 @@ use crate::client::Client;
 use crate::consumer::error::ConsumeError;
 use crate::consumer::task::Shared;
 use crate::error::{MetadataError, RequestError};
-use crate::metadata::{Broker, Interest};
+use crate::log_limit::LogLimit;
+use crate::metadata::{Broker, Creation, Interest};
 use crate::net::Connection;
 
 pub(super) struct Link {
@@ -96,11 +97,11 @@ impl Link {
         })
     }
 
-    pub fn subscribe(&self, subscription: Subscription) {
+    pub fn subscribe(&self, subscription: Subscription, creation: Creation) {
         let mut state = self.state.lock();
         if let Subscription::Topics(topics) = &subscription {
             for topic in topics {
-                state.interest.add_or_create(topic);
+                state.interest.add_with(topic, creation);
             }
         }
         self.step_in(&mut state, Event::Subscribe(subscription));
@@ -189,8 +190,7 @@ impl Link {
             Effect::CommitProcessed => events.push_back(Event::AutoCommit(self.fetching.core().processed())),
             Effect::Settle { waiter, outcome } => {
                 if let Some(tell) = state.waiters.remove(&waiter) {
-                    // The receiver may have been dropped.
-                    let _ = tell.send(outcome);
+                    tell.send(outcome).unwrap_or_else(log_unobserved);
                 }
             }
             Effect::Want(topics) => {
@@ -211,6 +211,20 @@ impl Link {
             return None;
         }
         Some((std::mem::take(&mut state.requests), state.wake_at))
+    }
+}
+
+/// Logs a failed commit whose outcome the program does not wait for.
+pub(super) fn log_unobserved(outcome: Settled) {
+    static LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
+    if let Settled::Committed(Err(error)) = outcome
+        && let Some(suppressed) = LIMIT.may_log()
+    {
+        tracing::warn!(
+            suppressed,
+            error = klamm_types::chain(&error),
+            "a commit failed, and the program did not wait for it"
+        );
     }
 }
 

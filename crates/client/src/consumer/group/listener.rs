@@ -134,11 +134,12 @@ impl Revoked {
 /// # let order = klamm_client::ProducerRecord::to("orders").header("unit", "kg").value("7");
 /// # client.producer_builder().build()?.send(order).await?.await?;
 /// let builder = client.consumer_builder().group("billing").offset_reset(OffsetReset::Earliest);
-/// let mut consumer = builder.build();
+/// let (mut consumer, tracker) = builder.build_tracked();
 /// consumer.on_rebalance(Report);
 /// consumer.subscribe(["orders"])?;
 /// let record = consumer.recv().await?;
 /// println!("{:?}", record.value);
+/// tracker.mark_done(&record);
 /// consumer.close().await?;
 /// # cluster.stop().await;
 /// # Ok::<(), Box<dyn std::error::Error>>(())

@@ -5,6 +5,7 @@
 //! assigns partitions.
 
 mod assignor;
+mod committing;
 pub(crate) mod core;
 mod exchange;
 mod link;
@@ -13,30 +14,33 @@ mod offset_requests;
 mod protocol;
 mod turns;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::Context;
 use std::time::Duration;
 
 use klamm_text::Pattern;
-use klamm_types::{Moment, Offset, Uuid};
+use klamm_types::{Moment, Uuid};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep};
 
-use self::core::{CoreConfig, Event, Settled, Subscription};
+use self::core::{CoreConfig, Settled, Subscription};
 use self::exchange::ExchangeConfig;
 use self::link::Link;
 use self::turns::{Progress, SharedListener};
 use super::Consumer;
 use super::config::{GroupConfig, GroupProtocol};
 use super::error::{CommitError, ConsumeError, GroupError};
-use super::record::{ConsumerRecord, TopicPartition};
+use super::record::TopicPartition;
 use super::task::Shared;
 use crate::client::Client;
+use crate::error::MetadataError;
+use crate::runtime;
 
 pub use self::assignor::Assignor;
+pub use self::committing::PendingCommit;
 pub(super) use self::core::Begin;
 pub(crate) use self::core::Identity;
 pub use self::listener::{Assigned, CommittedOffset, RebalanceListener, Revoked};
@@ -61,6 +65,8 @@ pub(in crate::consumer) struct Group {
     progress: Option<Progress>,
     /// The response to the leave request, and the result of the last commit. A cancelled call leaves both to the next.
     farewell: Option<(oneshot::Receiver<Settled>, Result<(), CommitError>)>,
+    /// The commit of positions that `offset_reset` has chosen.
+    reset_commit: Option<PendingCommit>,
     assignments: u64,
     /// Wakes a waiting stream in time for `max_poll_interval`.
     reminder: Option<Pin<Box<Sleep>>>,
@@ -94,32 +100,6 @@ pub struct GroupMembership {
     pub group_instance_id: Option<String>,
 }
 
-/// A commit in progress; await it for the outcome. The commit continues even if this is dropped.
-#[derive(Debug)]
-pub struct PendingCommit {
-    state: Pending,
-}
-
-#[derive(Debug)]
-enum Pending {
-    Refused(Option<CommitError>),
-    Asked(oneshot::Receiver<Settled>),
-}
-
-impl Future for PendingCommit {
-    type Output = Result<(), CommitError>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        match &mut self.state {
-            Pending::Refused(refusal) => Poll::Ready(Err(refusal.take().unwrap_or(CommitError::Closed))),
-            Pending::Asked(asked) => Pin::new(asked).poll(context).map(|settled| match settled {
-                Ok(Settled::Committed(outcome)) => outcome,
-                Ok(_) | Err(_) => Err(CommitError::Closed),
-            }),
-        }
-    }
-}
-
 impl Group {
     pub fn start(client: &Client, config: GroupConfig, fetching: &Arc<Shared>) -> Group {
         let shared = client.config();
@@ -151,6 +131,7 @@ impl Group {
             listener: None,
             progress: None,
             farewell: None,
+            reset_commit: None,
             assignments: 0,
             reminder: None,
             paused: BTreeSet::new(),
@@ -171,7 +152,7 @@ impl Group {
     /// A stream cannot tell whether its reader still waits, so the reader has to show that by polling again.
     pub fn wake_before_poll_deadline(&mut self, context: &mut Context<'_>) {
         let pause = (self.config.max_poll_interval / 2).clamp(PAUSE_MIN, REMINDER_MAX);
-        let reminder = self.reminder.get_or_insert_with(|| Box::pin(tokio::time::sleep(pause)));
+        let reminder = self.reminder.get_or_insert_with(|| Box::pin(runtime::sleep(pause)));
         while reminder.as_mut().poll(context).is_ready() {
             reminder.as_mut().reset(Instant::now() + pause);
         }
@@ -179,6 +160,32 @@ impl Group {
 
     pub fn assignments(&self) -> u64 {
         self.assignments
+    }
+
+    pub fn awaits_assignment(&self) -> bool {
+        self.link.look(|core| core.awaits_assignment())
+    }
+
+    pub fn owns_nothing(&self) -> bool {
+        self.link.look(|core| core.owned().is_empty())
+    }
+
+    /// The subscribed topics. A pattern is matched against the topics that exist now.
+    pub async fn find_subscribed_topics(&self, client: &Client) -> Result<BTreeSet<Arc<str>>, ConsumeError> {
+        let regex = match self.link.look(|core| core.subscription().cloned()) {
+            None => return Ok(BTreeSet::new()),
+            Some(Subscription::Topics(topics)) => return Ok(topics),
+            Some(Subscription::Pattern { regex, .. }) => regex,
+        };
+        let topics = client.admin().list_topics().await.map_err(|failure| {
+            tracing::warn!(error = klamm_types::chain(&failure), "the topics could not be listed");
+            let waited = client.config().api_timeout;
+            ConsumeError::Topic(Arc::new(MetadataError::NoBroker { waited, cause: None }))
+        })?;
+        let matching = topics
+            .into_iter()
+            .filter(|topic| !topic.internal && regex.matches(&topic.name));
+        Ok(matching.map(|topic| Arc::from(topic.name)).collect())
     }
 
     fn check(&self) -> Result<(), GroupError> {
@@ -219,10 +226,11 @@ impl Consumer {
     /// use klamm_client::OffsetReset;
     ///
     /// let builder = client.consumer_builder().group("billing").offset_reset(OffsetReset::Earliest);
-    /// let mut consumer = builder.build();
+    /// let (mut consumer, tracker) = builder.build_tracked();
     /// consumer.subscribe(["orders", "returns"])?;
     /// let record = consumer.recv().await?;
     /// println!("{}-{}: {:?}", record.topic, record.partition, record.value);
+    /// tracker.mark_done(&record);
     /// consumer.close().await?;
     /// # cluster.stop().await;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -254,7 +262,7 @@ impl Consumer {
         group.check()?;
         match group.progress.as_mut().and_then(|progress| progress.leaving.as_mut()) {
             Some(leaving) => leaving.next = Some(subscription),
-            None => group.link.subscribe(subscription),
+            None => group.link.subscribe(subscription, self.creation),
         }
         Ok(())
     }
@@ -285,145 +293,10 @@ impl Consumer {
         })
     }
 
-    /// Commits the positions of all assigned partitions: everything returned so far counts as processed. Retries until
-    /// the offsets are stored or refused, or the client's `api_timeout` is over. If a topic does not exist, its offset
-    /// is refused after at most a second; the other offsets are still stored. During a cooperative rebalance, the commit
-    /// waits for the new generation. Cancelling the call does not stop the commit.
-    ///
-    /// ```
-    /// # tokio::runtime::Runtime::new()?.block_on(async {
-    /// # let cluster = klamm_testkit::Cluster::start().await?;
-    /// # let client = klamm_client::Client::builder(cluster.bootstrap()).connect().await?;
-    /// # let order = klamm_client::ProducerRecord::to("orders").header("unit", "kg").value("7");
-    /// # client.producer_builder().build()?.send(order).await?.await?;
-    /// # let builder = client.consumer_builder().group("billing").offset_reset(klamm_client::OffsetReset::Earliest);
-    /// # let mut consumer = builder.build();
-    /// # consumer.subscribe(["orders"])?;
-    /// use std::time::Duration;
-    /// use klamm_client::CommitError;
-    ///
-    /// for record in consumer.poll(Duration::from_secs(1)).await? {
-    ///     println!("{:?}", record.value);
-    /// }
-    /// match consumer.commit().await {
-    ///     // The next poll takes part in the rebalance. Commit what this consumer still owns after it.
-    ///     Err(failure) if failure.is_retriable() => {}
-    ///     outcome => outcome?,
-    /// }
-    /// # consumer.close().await?;
-    /// # cluster.stop().await;
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// # })?;
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    ///
-    /// # Errors
-    /// See [`CommitError`].
-    pub async fn commit(&self) -> Result<(), CommitError> {
-        self.commit_offsets(self.committable()).await
-    }
-
-    /// Commits the given offsets. Each is the offset of the *next* record to read. Partitions need not be assigned to
-    /// this consumer, so that administrators can commit any offset. However, a member skips the partitions that its group
-    /// has taken away from it, because their new owners may have committed later offsets.
-    ///
-    /// # Errors
-    /// See [`CommitError`].
-    pub async fn commit_offsets(&self, offsets: BTreeMap<TopicPartition, CommittedOffset>) -> Result<(), CommitError> {
-        self.commit_offsets_async(offsets).await
-    }
-
-    /// Marks a record and all earlier records of its partition as processed, so that the next commit includes them. Use
-    /// this with [`store_offsets_manually`](crate::ConsumerBuilder::store_offsets_manually). A stored offset never moves back.
-    ///
-    /// # Errors
-    /// [`ConsumeError::NotAssigned`] if a rebalance or a seek has taken the record away. The record is then read again,
-    /// unless another member has processed it.
-    pub fn store_offset(&self, record: &ConsumerRecord) -> Result<(), ConsumeError> {
-        let partition = record.topic_partition();
-        let next = CommittedOffset {
-            leader_epoch: record.leader_epoch,
-            ..CommittedOffset::new(Offset(record.offset.0 + 1))
-        };
-        if self.shared.core().store(&partition, &next) {
-            Ok(())
-        } else {
-            Err(ConsumeError::NotAssigned { partition })
-        }
-    }
-
-    /// Like [`commit`](Consumer::commit), but does not wait for the outcome. Commits are sent one after another, so an
-    /// earlier one never overwrites a later one.
-    pub fn commit_async(&self) -> PendingCommit {
-        self.commit_offsets_async(self.committable())
-    }
-
-    /// Like [`commit_offsets`](Consumer::commit_offsets), but does not wait for the outcome.
-    pub fn commit_offsets_async(&self, offsets: BTreeMap<TopicPartition, CommittedOffset>) -> PendingCommit {
-        self.shared.core().mark_committed(&offsets);
-        let state = match &self.group {
-            None => Pending::Refused(Some(CommitError::Group(GroupError::NoGroup))),
-            Some(group) => Pending::Asked(group.link.ask(|waiter| Event::Commit { waiter, offsets })),
-        };
-        PendingCommit { state }
-    }
-
-    /// The group's committed offsets of these partitions. Partitions without one are left out.
-    ///
-    /// # Errors
-    /// See [`CommitError`].
-    pub async fn committed(
-        &self,
-        partitions: impl IntoIterator<Item = TopicPartition>,
-    ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, CommitError> {
-        let partitions: BTreeSet<_> = partitions.into_iter().collect();
-        let group = self.group.as_ref().ok_or(CommitError::Group(GroupError::NoGroup))?;
-        if partitions.is_empty() {
-            return Ok(BTreeMap::new());
-        }
-        match group
-            .link
-            .ask(|waiter| Event::AskCommitted { waiter, partitions })
-            .await
-        {
-            Ok(Settled::Offsets(outcome)) => outcome,
-            Ok(_) | Err(_) => Err(CommitError::Closed),
-        }
-    }
-
-    /// Whether the consumer commits offsets without being asked to.
-    pub(crate) fn commits_by_itself(&self) -> bool {
-        let group = self.group.as_ref();
-        group.is_some_and(|group| group.config.auto_commit_interval.is_some())
-    }
-
-    /// The positions to commit: those of the group's partitions if there is a subscription, else those of all assigned
-    /// partitions.
-    pub(crate) fn committable(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
-        let mut consumed = self.shared.core().consumed();
-        if let Some(group) = &self.group {
-            group.link.look(|core| {
-                if core.is_subscribed() {
-                    consumed.retain(|key, _| core.owned().contains(key));
-                }
-            });
-        }
-        consumed
-    }
-
-    /// The positions to commit in a transaction, which then includes all records returned so far.
-    pub(crate) fn take_positions(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
-        let positions = self.committable();
-        self.shared.core().mark_included(positions.keys());
-        positions
-    }
-
-    /// A partition that the group took away after records of it had been returned that no transaction includes. Each such
-    /// rebalance is told once.
-    pub(crate) fn take_revoked(&self) -> Option<TopicPartition> {
-        let lost = |group: &Group| group.link.look(|core| core.lost_partition().cloned());
-        let lost = self.group.as_ref().and_then(lost);
-        self.shared.core().take_revoked().or(lost)
+    /// Returns a function that tells whether this member has lost its partitions, even in the middle of a turn.
+    pub(crate) fn loss_probe(&self) -> Box<dyn Fn() -> bool + Send + Sync> {
+        let link = self.group.as_ref().map(|group| Arc::clone(&group.link));
+        Box::new(move || link.as_ref().is_some_and(|link| link.look(|core| core.has_lost())))
     }
 
     /// Leaves the group and stops reading its partitions. Calls the listener, commits if auto commit is on, and tells
@@ -443,6 +316,9 @@ impl Consumer {
     /// Like [`unsubscribe`](Consumer::unsubscribe), and closes the consumer. If a consumer is dropped instead, or
     /// this call is cancelled, the consumer leaves its group without the listener and without a commit. The drop blocks
     /// until the coordinator has answered, for 100 ms at most.
+    ///
+    /// The commit is that of [`commit`](Consumer::commit). Without an [`OffsetTracker`](crate::OffsetTracker), it includes
+    /// every returned record, also a record whose processing has failed.
     ///
     /// # Errors
     /// The last commit failed. The consumer is closed nevertheless.

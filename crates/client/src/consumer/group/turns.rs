@@ -24,6 +24,7 @@ use crate::consumer::Consumer;
 use crate::consumer::config::Start;
 use crate::consumer::error::{CommitError, ConsumeError};
 use crate::consumer::record::TopicPartition;
+use crate::runtime;
 
 /// How long to wait for the coordinator when leaving. If it does not answer, it notices by itself later.
 const LEAVE_MAX: Duration = Duration::from_secs(30);
@@ -81,7 +82,7 @@ impl Consumer {
                 let Some(group) = &mut self.group else { return Ok(()) };
                 if let Some((left, _)) = &mut group.farewell {
                     // The core gives up earlier. This only counts if its task has ended.
-                    let _ = tokio::time::timeout(LEAVE_MAX, left).await;
+                    let _ = runtime::timeout(LEAVE_MAX, left).await;
                     // After a cancelled call, the program may have read more records, which need another commit.
                     if let Some((_, committed)) = group.farewell.take()
                         && !group.link.look(|core| core.is_subscribed())
@@ -168,7 +169,7 @@ impl Consumer {
             .clone()
             .filter(|_| kind == TurnKind::Assign || !partitions.is_empty());
         let stage = listener.map_or(Stage::Listened(Wishes::default()), |listener| {
-            Stage::Listening(ListenerTask(tokio::spawn(listen(
+            Stage::Listening(ListenerTask(runtime::spawn(listen(
                 listener,
                 kind,
                 partitions,
@@ -253,7 +254,7 @@ impl Consumer {
         };
         let left = Some(link.ask(|waiter| Event::Leave { waiter, reason }));
         if let Some(subscription) = next {
-            link.subscribe(subscription);
+            link.subscribe(subscription, self.creation);
         }
         Some(Ended { committed, left })
     }

@@ -6,17 +6,7 @@ use super::error::TransactionError;
 use crate::producer::config::{Guarantee, ProducerConfig};
 
 /// Settings of a [`TransactionalProducer`](crate::TransactionalProducer).
-///
-/// ```
-/// use std::time::Duration;
-/// use klamm_client::TransactionalProducerConfig;
-///
-/// let config = TransactionalProducerConfig {
-///     transaction_timeout: Duration::from_secs(10),
-///     ..TransactionalProducerConfig::new("billing-1")
-/// };
-/// assert_eq!(config.producer.batch_size, 64 * 1024);
-/// ```
+/// Set them with a [`ProducerBuilder`](crate::ProducerBuilder).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionalProducerConfig {
     /// Names the producer in the cluster. After a restart use the same one: it ends what the earlier process left open,

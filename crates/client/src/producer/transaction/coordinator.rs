@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use klamm_types::{ErrorCode, NodeId};
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 
 use super::error::TransactionError;
 use super::judge::{Failure, Step, Verdict, is_inconclusive, judge};
@@ -20,6 +20,7 @@ use crate::consumer::group::{CoordinatorKind, FoundCoordinator, find_coordinator
 use crate::error::RequestError;
 use crate::net::Connection;
 use crate::producer::core::{Identity, TransactionVersion};
+use crate::runtime::{sleep, timeout};
 
 /// The level of the feature `transaction.version` from which on producers use transaction version 2.
 const TRANSACTION_V2_LEVEL: i16 = 2;

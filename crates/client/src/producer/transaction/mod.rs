@@ -12,6 +12,7 @@ mod requests;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 pub(super) use self::coordinator::Coordinator;
@@ -48,7 +49,7 @@ enum Stage {
 }
 
 /// Writes records in transactions: consumers with [`IsolationLevel::ReadCommitted`](crate::IsolationLevel) see all records
-/// of a transaction or none. Created by [`Client::transactional_producer`].
+/// of a transaction or none. Created by [`build_transactional`](crate::ProducerBuilder::build_transactional).
 ///
 /// Records can only be sent in a [`Transaction`], which [`begin`](TransactionalProducer::begin) returns. There is one at a
 /// time.
@@ -76,6 +77,14 @@ pub struct TransactionalProducer {
     stage: Stage,
     /// The next transaction needs a new epoch.
     renew: bool,
+}
+
+impl fmt::Debug for TransactionalProducer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TransactionalProducer")
+            .field("transactional_id", &self.coordinator.id())
+            .finish_non_exhaustive()
+    }
 }
 
 impl TransactionalProducer {
@@ -218,6 +227,7 @@ impl TransactionalProducer {
 /// If it is dropped instead, the next [`begin`](TransactionalProducer::begin), `finish` or `close` of its producer aborts
 /// it. Until then, or until `transaction_timeout`, consumers with
 /// [`IsolationLevel::ReadCommitted`](crate::IsolationLevel) wait at its first record.
+#[derive(Debug)]
 #[must_use = "dropping a transaction aborts it"]
 pub struct Transaction<'a> {
     producer: &'a mut TransactionalProducer,

@@ -247,3 +247,39 @@ fn a_marker_that_was_damaged_is_a_fault() {
     let admitted = admit(broken.into(), Offset(0), IsolationLevel::ReadCommitted, &[]);
     assert!(matches!(admitted.fault, Some(BatchError::BadCrc { .. })));
 }
+
+#[test]
+fn unfinished_records_hold_up_commits_until_they_are_done_or_read_again() {
+    let shared = filled([batch(0, 2, 5), batch(7, 3, 5)].concat().into());
+    shared.core().marking = Marking::Tracked;
+    let (mut reader, mut records) = (Reader::new(MIB), Vec::new());
+    let room = Room {
+        records_max: 100,
+        bytes_max: MIB,
+    };
+    collect(NOW, &shared, room, &mut records, |lease, room, records| {
+        reader.read(lease, room, records)
+    })
+    .unwrap();
+    records.retain(|record| record.partition.0 == 0);
+    let mut core = shared.core();
+    let offsets = |core: &Core| core.processed().values().map(|next| next.offset.0).collect::<Vec<_>>();
+    core.mark_processed();
+    for (index, expected) in [(1, 0), (3, 0), (0, 7), (0, 7)] {
+        core.unfinished.finish(&records[index]);
+        assert_eq!(offsets(&core), [expected, 0]);
+    }
+    let mut truncated = records[2].clone();
+    truncated.leader_epoch = LeaderEpoch(4);
+    core.unfinished.finish(&truncated);
+    core.seek(&tp(0), Start::Offset(Offset(50)));
+    assert_eq!((offsets(&core), core.unfinished.count()), (vec![7, 0], 5));
+    let checks = [0, 59, 60].map(|seconds| core.unfinished.take_overdue(NOW + Duration::from_secs(seconds)));
+    assert_eq!(checks, [None, None, Some((tp(0), Offset(7)))]);
+    core.seek(&tp(0), Start::Offset(Offset(1)));
+    assert_eq!((offsets(&core), core.unfinished.count()), (vec![1, 0], 3));
+    core.mark_committed(&[(tp(1), crate::CommittedOffset::new(Offset(2)))].into());
+    assert_eq!(offsets(&core), [1, 2]);
+    core.unassign(&tp(1));
+    assert_eq!((core.unfinished.count(), core.unfinished.check_at()), (0, None));
+}

@@ -22,10 +22,9 @@ use crate::consumer::record::TopicPartition;
 /// the new one.
 ///
 /// ```
-/// use klamm_client::{Assignor, GroupConfig};
-///
-/// let config = GroupConfig { assignors: vec![Assignor::CooperativeSticky], ..GroupConfig::new("billing") };
-/// assert_eq!(config.assignors[0].name(), "cooperative-sticky");
+/// # fn example(client: klamm_client::Client) {
+/// let builder = client.consumer_builder().group("billing").assignors([klamm_client::Assignor::CooperativeSticky]);
+/// # }
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Assignor {

@@ -81,6 +81,10 @@ impl Default for Classic {
 }
 
 impl Classic {
+    pub fn is_stable(&self) -> bool {
+        matches!(self.state, State::Stable)
+    }
+
     /// Whether the coordinator expects heartbeats. It does not while a JoinGroup request waits there.
     fn beats(&self) -> bool {
         let place = !matches!(self.state, State::Out | State::Joining { .. });

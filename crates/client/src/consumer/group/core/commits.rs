@@ -343,7 +343,7 @@ impl Core {
             return;
         };
         if first.waiter.is_none() {
-            tracing::info!(%partition, %code, "the coordinator refused an offset of an auto commit");
+            tracing::warn!(%partition, %code, "the coordinator refused an offset of an auto commit");
         }
         if first.refused.as_ref().is_none_or(CommitError::is_of_unknown_topic) {
             let partition = partition.clone();
@@ -380,9 +380,8 @@ impl Core {
             (Some(waiter), outcome) => self.complete(waiter, Settled::Committed(outcome)),
             // Refused offsets were logged already.
             (None, Ok(()) | Err(CommitError::Refused { .. })) => {}
-            (None, Err(failure)) => {
-                tracing::info!(error = %failure, "auto commit failed; the next commit will include its offsets")
-            }
+            (None, Err(CommitError::RebalanceInProgress)) => tracing::info!("a rebalance has postponed an auto commit"),
+            (None, Err(failure)) => tracing::warn!(error = klamm_types::chain(&failure), "an auto commit failed"),
         }
     }
 

@@ -20,6 +20,9 @@ const LEAVE: i32 = -1;
 const LEAVE_STATIC: i32 = -2;
 /// Lower limit of the heartbeat interval, whatever the coordinator asks for.
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
+/// The protocol does not say when an assignment is complete: the coordinator may still compute it, or wait for another
+/// member to release partitions. A member trusts its assignment after this many heartbeats without a change.
+const STABLE_HEARTBEATS: u32 = 2;
 
 /// What was reported to the coordinator; `None` if it may not have received it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,6 +54,8 @@ pub(super) struct Reconciler {
     lost: bool,
     /// The coordinator has answered GROUP_ID_NOT_FOUND since the last successful heartbeat.
     missed: bool,
+    /// The heartbeats in a row in which neither side has reported a change.
+    quiet_heartbeats: u32,
 }
 
 impl Reconciler {
@@ -79,6 +84,13 @@ impl Reconciler {
     /// Whether the member is outside the group and so owns nothing.
     pub fn is_out(&self) -> bool {
         self.lost || self.epoch == 0
+    }
+
+    pub fn is_stable(&self, subscription: &super::Subscription) -> bool {
+        let assigned: usize = self.target.values().map(BTreeSet::len).sum();
+        self.quiet_heartbeats >= STABLE_HEARTBEATS
+            && self.ids.len() == assigned
+            && self.known.subscription == Some(subscription.told())
     }
 
     /// Sends the next heartbeat at once, because the coordinator has news for this member.
@@ -270,6 +282,16 @@ impl Core {
             ErrorCode::None => {
                 self.backoff.reset();
                 let reconciler = &mut self.reconciler;
+                let keeps_target = answer
+                    .assignment
+                    .as_ref()
+                    .is_none_or(|target| *target == reconciler.target);
+                let is_quiet = keeps_target && answer.epoch == reconciler.epoch && known == reconciler.known;
+                reconciler.quiet_heartbeats = if is_quiet {
+                    reconciler.quiet_heartbeats.saturating_add(1)
+                } else {
+                    0
+                };
                 reconciler.known = known;
                 reconciler.reported = false;
                 reconciler.missed = false;

@@ -178,6 +178,22 @@ impl Core {
         self.subscription.is_some()
     }
 
+    pub fn subscription(&self) -> Option<&Subscription> {
+        self.subscription.as_ref()
+    }
+
+    /// Whether the member is joining or rebalancing, and so may get more partitions.
+    pub fn awaits_assignment(&self) -> bool {
+        let Some(subscription) = &self.subscription else {
+            return false;
+        };
+        let is_stable = match self.config.group.group_protocol {
+            GroupProtocol::Classic => self.classic.is_stable() && self.wanted_topics().is_some(),
+            GroupProtocol::Consumer => self.reconciler.is_stable(subscription),
+        };
+        !is_stable || !self.turns.is_empty()
+    }
+
     pub fn subscribed_topics(&self) -> BTreeSet<Arc<str>> {
         self.wanted_topics().unwrap_or_default()
     }
@@ -237,6 +253,7 @@ impl Core {
         self.drive_questions(now);
         self.look_for_news(now);
         self.notice_refused_topics(now);
+        self.log_missing_topic(now);
         self.lose_after_failure();
     }
 

@@ -2,16 +2,23 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use klamm_types::{ErrorCode, Moment};
 
 use super::{Core, LOOK_INTERVAL, Subscription};
+
+/// The cluster creates a topic in less time than this.
+const MISSING_LOG_AFTER: Duration = Duration::from_secs(3);
+const MISSING_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Reports a subscribed topic that is forbidden or has an invalid name. The group would treat it as missing for ever.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     unreported: Option<(Arc<str>, ErrorCode)>,
     quiet_until: Moment,
+    /// A missing topic is logged from this time on.
+    missing_log_at: Moment,
 }
 
 impl Refusals {
@@ -20,6 +27,7 @@ impl Refusals {
         Refusals {
             unreported: None,
             quiet_until: now + LOOK_INTERVAL,
+            missing_log_at: now + MISSING_LOG_AFTER,
         }
     }
 }
@@ -48,6 +56,21 @@ impl Core {
         topics
     }
 
+    /// A missing topic is no error, because it may be created later. It may also be misspelt.
+    pub(super) fn log_missing_topic(&mut self, now: Moment) {
+        let is_missing = |name: &&Arc<str>| {
+            let topic = self.cluster.topics.get(*name);
+            topic.is_some_and(|topic| topic.error == Some(ErrorCode::UnknownTopicOrPartition))
+        };
+        if self.refusals.missing_log_at <= now
+            && let Some(Subscription::Topics(topics)) = &self.subscription
+            && let Some(topic) = topics.iter().find(is_missing)
+        {
+            tracing::warn!(%topic, "a subscribed topic does not exist; the consumer waits for it");
+            self.refusals.missing_log_at = now + MISSING_LOG_INTERVAL;
+        }
+    }
+
     pub(super) fn notice_refused_topics(&mut self, now: Moment) {
         let refusal = |topic: &Arc<str>| {
             let code = self
@@ -67,10 +90,8 @@ impl Core {
             return;
         }
         if self.refusals.quiet_until <= now {
-            self.refusals = Refusals {
-                unreported: refused,
-                quiet_until: now + self.config.api_timeout.max(LOOK_INTERVAL),
-            };
+            self.refusals.unreported = refused;
+            self.refusals.quiet_until = now + self.config.api_timeout.max(LOOK_INTERVAL);
         }
         self.wake_at(self.refusals.quiet_until);
     }
