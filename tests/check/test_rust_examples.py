@@ -1,0 +1,34 @@
+"""The loops of the guide "Coming from rust-rdkafka" pass `klamm check`."""
+
+import os
+from pathlib import Path
+
+import pytest
+from test_check import check
+
+TOPICS = ("{bootstrap}", "orders", "invoices")
+
+
+def example(name):
+    path = Path(os.environ.get("RUST_EXAMPLES") or Path(os.environ["KLAMM"]).parent / "examples") / name
+    if not path.exists():
+        pytest.skip(f"{path} is not built")
+    return path
+
+
+def loop(name):
+    return example("from_rdkafka"), name, *TOPICS, "auto.commit.interval.ms=200", "heartbeat.interval.ms=200"
+
+
+def test_quick_concurrent_tasks_commit_no_unfinished_record():
+    check("passed", "--any-order --only stop-before-write", *loop("stream"))
+
+
+@pytest.mark.parametrize("name", ["recv", "stream", "spawn", "commit", "process", "block", "pattern"])
+def test_a_loop_survives_every_fault(name):
+    order = "--any-order" if name in ("stream", "spawn") else ""
+    check("passed", f"--outage 5s {order}", *loop(name))
+
+
+def test_transactions_survive_every_fault():
+    check("passed", "--outage 5s --guarantee exactly-once", example("exactly_once"), *TOPICS, "copier-{instance}")
