@@ -209,6 +209,8 @@ bugs! {
     TrustAbortIndex "trust-abort-index";
     /// Buckets: a cluster deletes objects although the bucket shows another writer.
     IgnoreSecondWriter "ignore-second-writer";
+    /// Leader: commits the records of an old epoch without an endorsement, so that a stale log outranks them.
+    CommitUnendorsed "commit-unendorsed";
 }
 
 /// Whether the current thread should behave as if it had this bug.

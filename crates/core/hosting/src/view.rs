@@ -152,6 +152,7 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
             .map(|end| Offset(end.end_offset.0))
             .max()
             .filter(|_| have_restarted),
+        endorses: image.has_endorsements() && state.replicas.len() + state.former.len() > 1,
         objects_from: image
             .has_objections()
             .then(|| state.loss_epoch.unwrap_or(LeaderEpoch::NONE)),

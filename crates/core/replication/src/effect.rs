@@ -9,6 +9,7 @@ use klamm_types::{
     ProducerId, Timestamp,
 };
 
+use crate::endorsements::Endorsements;
 use crate::event::{
     AlterAttempt, AppendId, FlushId, RequestId, SubscribeAnswer, SubscriptionNumber, TransactionVersion,
     VerificationAttempt,
@@ -82,6 +83,7 @@ pub enum ReplaceReason {
 pub struct LogReport {
     pub leader_epoch: LeaderEpoch,
     pub last_epoch: LeaderEpoch,
+    pub endorsed_epoch: Option<LeaderEpoch>,
     pub end: Offset,
     /// The replica has waited for twice `replica.lag.time.max.ms`.
     pub is_overdue: bool,
@@ -223,6 +225,7 @@ pub struct AcknowledgeToLeader {
     pub flushed: Offset,
     /// The log start that is on this replica's disk.
     pub log_start: LogStartOffset,
+    pub is_storing_endorsements: bool,
     pub credit_bytes: u64,
 }
 
@@ -287,6 +290,9 @@ pub enum Effect {
     StoreLogStart {
         log_start: LogStartOffset,
     },
+    /// Replace the stored endorsements durably. Answered by [`crate::Event::EndorsementsStored`]. If the disk refuses
+    /// them, the shell tries again.
+    StoreEndorsements(Endorsements),
     /// Store the recopy offset durably, beside the log. Answered by [`crate::Event::RecopyOffsetStored`].
     StoreRecopyOffset {
         offset: Offset,

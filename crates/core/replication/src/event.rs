@@ -15,6 +15,7 @@ use klamm_types::{
 };
 
 use crate::effect::Lane;
+use crate::endorsements::Endorsements;
 use crate::io_fault::IoFault;
 use crate::mirror::MirrorWrite;
 use crate::producers::ProducerTable;
@@ -178,6 +179,7 @@ pub enum SubscribeAnswer {
         recopy_offset: Offset,
         /// For an empty log, which has no epochs to compare: the producers with a transaction open where that log begins.
         open_transactions: Option<Box<ProducerTable>>,
+        endorsements: Endorsements,
     },
     /// The logs diverge. The leader's log holds `epoch`, its largest epoch not above the follower's last one, up to
     /// `end_offset`.
@@ -217,6 +219,8 @@ pub struct Acknowledge {
     pub flushed: Offset,
     /// The log start that is on the follower's disk; `None` from a follower of a version that does not report it.
     pub log_start: Option<LogStartOffset>,
+    /// The follower's endorsements are not on its disk yet.
+    pub is_storing_endorsements: bool,
     /// Bytes granted in addition to what was granted before.
     pub credit_bytes: u64,
 }
@@ -433,6 +437,8 @@ pub enum Event {
     LogStartStored {
         log_start: LogStartOffset,
     },
+    /// [`crate::Effect::StoreEndorsements`] was carried out.
+    EndorsementsStored(Endorsements),
     /// Compaction has removed expired tombstones or markers below this offset, and has raised the stored recopy offset.
     TombstonesExpired {
         below: Offset,

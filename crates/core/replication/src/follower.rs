@@ -24,13 +24,12 @@ use klamm_types::{HighWatermark, LeaderEpoch, LogStartOffset, Moment, NodeId, Of
 use self::truncations::{cannot_begin_with, corrected_producers, divergence};
 use crate::catch_up::CatchUp;
 use crate::credit::CreditWindow;
-use crate::effect::{self, Alarm, Effect, Lane, Role};
+use crate::effect::{self, Effect, Lane, Role};
 use crate::event::{ReplicaBatches, SubscribeAnswer, SubscribeAnswered, SubscriptionNumber};
 use crate::log_state::{LogState, PendingAppend, Truncation};
-use crate::producers::{PRODUCERS_TOLD_MAX, ProducerTable};
+use crate::producers::PRODUCERS_TOLD_MAX;
 use crate::replica::Context;
 use crate::throttle::{Allowance, Throttle, ThrottleGrant};
-use crate::tier::TierStart;
 use crate::view::{Durability, Limits};
 
 /// Credit is granted at the latest when this part of it is used up.
@@ -56,6 +55,8 @@ pub(crate) struct Follower {
     state: State,
     /// The written and flushed offsets and the stored log start last acknowledged under this subscription.
     acknowledged: Option<(Offset, Offset, LogStartOffset)>,
+    /// The last acknowledgement said that the endorsements are not stored yet.
+    was_storing_endorsements: bool,
     catch_up: CatchUp,
     window: CreditWindow,
     /// While the follower is throttled, all credit comes from this allowance instead of from written bytes.
@@ -96,6 +97,7 @@ impl Follower {
             subscription: SubscriptionNumber(0),
             state,
             acknowledged: None,
+            was_storing_endorsements: false,
             catch_up: CatchUp::default(),
             window: CreditWindow::default(),
             allowance: None,
@@ -144,12 +146,14 @@ impl Follower {
                 log_start,
                 recopy_offset,
                 open_transactions,
+                endorsements,
             } => {
                 if let Some(producers) = open_transactions.and_then(|leaders| corrected_producers(ctx, &leaders)) {
                     return self.restart(ctx, ctx.log.accepted, producers);
                 }
                 (self.state, self.has_matched) = (State::Streaming, true);
                 self.inherit_recopy_offset(ctx, recopy_offset);
+                ctx.log.endorse(&endorsements, ctx.effects);
                 self.take_news(high_watermark, log_start);
                 self.window.accepted(ctx.now.moment);
                 if ctx.log.accepted >= high_watermark.into() {
@@ -246,7 +250,14 @@ impl Follower {
             return;
         }
         let reached = self.leader_high_watermark.min(HighWatermark::from(ctx.log.written));
-        ctx.log.raise_high_watermark(reached);
+        let is_storing = ctx.log.is_storing_endorsements;
+        // If a crash loses the endorsement, the lower high watermark makes this replica endorse the log again as a leader.
+        if !is_storing || ctx.log.endorsed_epoch(reached.into()).is_none() {
+            ctx.log.raise_high_watermark(reached);
+        }
+        if std::mem::replace(&mut self.was_storing_endorsements, is_storing) != is_storing {
+            self.acknowledged = None;
+        }
         self.follow_log_start(ctx);
         // The leader may already count written records while the unflushed mark is not on this replica's disk yet.
         // Until it is, this replica acknowledges only flushed records as written.
@@ -271,6 +282,7 @@ impl Follower {
                     written: now.0,
                     flushed: now.1,
                     log_start: now.2,
+                    is_storing_endorsements: is_storing,
                     credit_bytes: std::mem::take(&mut self.credit_bytes),
                 }));
         }
@@ -421,44 +433,6 @@ impl Follower {
         self.state = State::Waiting {
             retry_at: ctx.now.moment + ctx.limits.subscribe_retry,
         };
-    }
-
-    fn truncate(&mut self, ctx: &mut Context<'_>, truncation: Truncation) {
-        let (Truncation::To(to) | Truncation::RestartAt(to)) = truncation;
-        if truncation == Truncation::RestartAt(ctx.log.local_start.into()) {
-            // The next subscription adds the transactions that only the truncated records had ended.
-            let producers = ctx.log.producers.below(to, PRODUCERS_TOLD_MAX);
-            return self.restart(ctx, to, producers);
-        }
-        self.begin_truncating(ctx, to);
-        ctx.log.want_truncation(truncation);
-    }
-
-    fn restart(&mut self, ctx: &mut Context<'_>, at: Offset, producers: ProducerTable) {
-        self.begin_truncating(ctx, at);
-        ctx.log.want_restart(at, producers);
-    }
-
-    /// Loses nothing: the bucket or the leader has every record of this log.
-    fn restart_at_tier(&mut self, ctx: &mut Context<'_>, start: TierStart) {
-        if !ctx.log.is_tiered() {
-            // Until this broker's metadata show the tier, the replica would take the tiered end for the log start.
-            return self.wait(ctx);
-        }
-        (self.state, self.begins_for) = (State::Truncating, LogStartOffset(0));
-        self.tier_start = Some((start.offset(), start.epochs.before(start.offset())));
-        ctx.log.want_restart_at_tier(start);
-    }
-
-    fn begin_truncating(&mut self, ctx: &mut Context<'_>, to: Offset) {
-        (ctx.log.has_diverged, self.tier_start) = (true, None);
-        let high_watermark = ctx.log.high_watermark;
-        // An empty log that begins a little earlier loses nothing.
-        if to < high_watermark.into() && !ctx.log.is_empty() {
-            ctx.effects
-                .push(Effect::Raise(Alarm::TruncatedBelowHighWatermark { to, high_watermark }));
-        }
-        self.state = State::Truncating;
     }
 
     /// From its current end on, this log will lack the same tombstones and markers as the leader's log.

@@ -14,6 +14,7 @@
 mod catch_up;
 mod credit;
 pub mod effect;
+mod endorsements;
 mod epochs;
 pub mod event;
 mod flush_limits;
@@ -37,6 +38,7 @@ mod view;
 pub use effect::{
     Alarm, AlterPartition, Effect, Lane, LogFinding, LogReport, ProduceError, Produced, ReplaceReason, Role,
 };
+pub use endorsements::{Endorsement, Endorsements};
 pub use epochs::EpochEnd;
 pub use event::{
     Acknowledge, Acks, AlterAttempt, AlterOutcome, AppendId, Event, FlushId, Isolation, Now, Origin, Produce,

@@ -14,6 +14,7 @@ use klamm_types::{
 };
 
 use crate::effect::{self, Effect, Lane};
+use crate::endorsements::Endorsements;
 use crate::epochs::EpochTable;
 use crate::event::{AppendId, FlushId};
 use crate::flush_limits::FlushLimits;
@@ -87,6 +88,8 @@ pub(crate) struct LogState {
     /// Below this offset, the log may lack expired tombstones and transaction markers.
     pub recopy_offset: Offset,
     pub epochs: EpochTable,
+    pub endorsements: Endorsements,
+    pub is_storing_endorsements: bool,
     pub producers: ProducerTable,
     pending: VecDeque<PendingAppend>,
     appends_given: u64,
@@ -131,6 +134,8 @@ impl LogState {
             high_watermark,
             recopy_offset: opened.recopy_offset,
             epochs: EpochTable::new(opened.epochs, opened.log_start),
+            endorsements: opened.endorsements,
+            is_storing_endorsements: false,
             producers,
             pending: VecDeque::new(),
             appends_given: 0,

@@ -12,6 +12,7 @@ use klamm_types::{
 };
 
 use crate::effect::ReplaceReason;
+use crate::endorsements::Endorsements;
 use crate::flush_limits::FlushLimits;
 use crate::mirror::Access;
 use crate::producers::ProducerTable;
@@ -89,6 +90,8 @@ pub struct PartitionView {
     /// A follower whose log ends in this leader epoch or a later one objects to a truncation of committed records.
     /// `None` if the controller would ignore the objection.
     pub objects_from: Option<LeaderEpoch>,
+    /// Whether leaders use [`Endorsements`]: all brokers support them, and another broker may hold a competing log.
+    pub endorses: bool,
 }
 
 /// When a replica reports its log end.
@@ -203,6 +206,7 @@ pub struct OpenedLog {
     pub flushed: Offset,
     /// Includes the epochs of the records that are only in the bucket.
     pub epochs: EpochStarts,
+    pub endorsements: Endorsements,
     /// Rebuilt from a snapshot and the batches after it; see [`ProducerTable::decode`] and [`ProducerTable::replay`].
     pub producers: ProducerTable,
     /// From `replication-offset-checkpoint`: a lower bound. 0 if unknown.

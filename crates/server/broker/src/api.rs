@@ -257,6 +257,8 @@ pub struct PartitionStatus {
     pub log_end_offset: Offset,
     /// The leader epoch of the last record; `NONE` if the log is empty.
     pub last_epoch: LeaderEpoch,
+    /// A later leader epoch that began with exactly this log.
+    pub endorsed_epoch: Option<LeaderEpoch>,
     pub flushed_offset: Offset,
     pub high_watermark: HighWatermark,
     pub size_bytes: u64,

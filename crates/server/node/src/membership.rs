@@ -354,6 +354,7 @@ fn renew(logs: &mut Vec<ReplicaLog>, statuses: &[PartitionStatus]) {
                 .map_or(-1, |log| log.highest_leader_epoch)
                 .max(status.last_epoch.0),
             last_epoch: status.last_epoch.0,
+            endorsed_epoch: status.endorsed_epoch.map(|epoch| epoch.0),
             log_end_offset: status.log_end_offset.0,
             unflushed: before.is_some_and(|log| log.unflushed),
             ..Default::default()

@@ -76,6 +76,7 @@ fn replica_log(replica: &RecoveredReplica, directory: &Bytes) -> ReplicaLog {
         partition: replica.partition.partition.0,
         highest_leader_epoch: replica.highest_leader_epoch.0,
         last_epoch: replica.last_epoch.0,
+        endorsed_epoch: replica.endorsed_epoch.map(|epoch| epoch.0),
         log_end_offset: replica.log_end_offset.0,
         unflushed: replica.unflushed,
         directory_id: directory.clone(),

@@ -12,10 +12,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use klamm_log::{Checkpoint, CheckpointError, Disk, DiskError, LOG_START, RECOVERY_POINT, REPLICATION};
+use klamm_replication::Endorsements;
 use klamm_types::{Offset, TopicPartition};
 use parking_lot::Mutex;
 
-use crate::CheckpointOffsets;
+use crate::{CheckpointOffsets, EndorsementFile};
 
 type Offsets = BTreeMap<TopicPartition, Offset>;
 type OffsetsByPartition = HashMap<TopicPartition, CheckpointOffsets>;
@@ -32,6 +33,8 @@ struct Known {
 /// taken first.
 #[derive(Debug)]
 pub struct Checkpoints {
+    /// A fourth file, which can also be written alone.
+    pub endorsements: EndorsementFile,
     disk: Arc<dyn Disk>,
     data: PathBuf,
     known: Mutex<Known>,
@@ -54,6 +57,7 @@ impl Checkpoints {
             offsets.entry(partition).or_default().log_start = offset;
         }
         Ok(Checkpoints {
+            endorsements: EndorsementFile::open(Arc::clone(&disk), data)?,
             disk,
             data: data.to_owned(),
             durable: Mutex::new(offsets.clone()),
@@ -81,6 +85,8 @@ impl Checkpoints {
 
     /// Records newer offsets. The next `write` puts them on the disk; this call never waits for it.
     pub fn update(&self, partition: TopicPartition, newer: CheckpointOffsets) {
+        let committed = newer.high_watermark.min(newer.recovery_point);
+        self.endorsements.expire(partition, committed);
         let mut known = self.known.lock();
         let changed = known.offsets.insert(partition, newer) != Some(newer);
         known.changed |= changed;
@@ -97,6 +103,7 @@ impl Checkpoints {
         let mut durable = self.durable.lock();
         let mut known = self.known.lock();
         for partition in partitions {
+            self.endorsements.set(*partition, Endorsements::default());
             let was_known = known.offsets.remove(partition).is_some();
             known.changed |= was_known;
         }
@@ -129,6 +136,7 @@ impl Checkpoints {
 
     /// Writes the files if anything has changed.
     pub fn write(&self) -> Result<(), DiskError> {
+        self.endorsements.write()?;
         let mut durable = self.durable.lock();
         let changed = self.known.lock().changed;
         if changed { self.write_all(&mut durable) } else { Ok(()) }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use klamm_hosting::{Disposal, NamedPartition};
 use klamm_log::{ChangeError, CopyProgress, Disk, DiskError, Log, LogConfig, LogCopy, LogSnapshot};
-use klamm_replication::Replica;
+use klamm_replication::{Endorsements, Replica};
 use klamm_types::{Offset, Timestamp};
 
 use crate::data_dir::{DataDir, HostError};
@@ -34,6 +34,7 @@ pub enum FutureError {
 pub struct HeldLog {
     files: LogSnapshot,
     checkpoint: CheckpointOffsets,
+    endorsements: Endorsements,
     config: LogConfig,
 }
 
@@ -53,6 +54,7 @@ impl HeldLog {
         Ok(HeldLog {
             files,
             checkpoint,
+            endorsements: replica.endorsements().clone(),
             config,
         })
     }
@@ -103,12 +105,13 @@ impl FutureReplica {
         let HeldLog {
             files,
             checkpoint,
+            endorsements,
             config,
         } = held;
         let (path, copy) = self.folder()?;
         copy.finish(&files)?;
         let path = path.clone();
-        let disk = self.take_name(path, checkpoint)?;
+        let disk = self.take_name(path, checkpoint, endorsements)?;
         let opening = Opening {
             disk,
             config,
@@ -127,7 +130,12 @@ impl FutureReplica {
         }
     }
 
-    fn take_name(&mut self, path: PathBuf, checkpoint: CheckpointOffsets) -> Result<Arc<dyn Disk>, HostError> {
+    fn take_name(
+        &mut self,
+        path: PathBuf,
+        checkpoint: CheckpointOffsets,
+        endorsements: Endorsements,
+    ) -> Result<Arc<dyn Disk>, HostError> {
         let (data, partition) = (&self.data, &self.partition);
         data.retire_again(partition)?;
         // The original's disk may have hung for so long that the replica was rebuilt here meanwhile.
@@ -143,6 +151,7 @@ impl FutureReplica {
         let renamed = data.disk.rename(&path, &data.path.join(&*partition.name));
         renamed.map_err(directory::failed("renaming", &path))?;
         directory::sync(data.disk.as_ref(), &data.path)?;
+        data.checkpoints.endorsements.set(partition.id, endorsements);
         data.checkpoints.update(partition.id, checkpoint);
         data.checkpoints.write()?;
         Ok(disk)

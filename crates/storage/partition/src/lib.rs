@@ -9,6 +9,7 @@ mod checkpoint;
 mod checkpoint_offsets;
 mod data_dir;
 mod directory;
+mod endorsement_file;
 mod flusher;
 mod future;
 #[cfg(test)]
@@ -39,6 +40,7 @@ pub use checkpoint::Checkpoints;
 pub use checkpoint_offsets::CheckpointOffsets;
 pub use data_dir::{DataDir, HostError, Opened};
 pub use directory::{DirectoryError, is_partition_name};
+pub use endorsement_file::EndorsementFile;
 pub use flusher::{DiskJob, DiskResult, FlushTask, Flusher, Logs};
 pub use future::{FutureError, FutureReplica, HeldLog};
 pub use journals::{ExternalJournal, JournalLayout, LastStop, UsableJournal};

@@ -84,6 +84,8 @@ pub fn open(data: &Path, partition: &NamedPartition, opening: Opening<'_>) -> Re
         log_end: log.log_end_offset(),
         flushed: log.flushed_offset(),
         epochs: log.epochs_with_tier(),
+        // The data directory adds the stored endorsements.
+        endorsements: Default::default(),
         awaits_repair: producers.is_none() && damaged_from.is_none(),
         producers: producers.unwrap_or_default(),
         high_watermark: HighWatermark::from(committed),

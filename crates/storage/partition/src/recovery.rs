@@ -37,6 +37,8 @@ pub struct RecoveredReplica {
     pub highest_leader_epoch: LeaderEpoch,
     /// Leader epoch of the last record; `NONE` in an empty log.
     pub last_epoch: LeaderEpoch,
+    /// A later leader epoch that began with exactly this log.
+    pub endorsed_epoch: Option<LeaderEpoch>,
     pub log_end_offset: Offset,
     /// The log may hold records that were acknowledged before they were flushed.
     pub unflushed: bool,
@@ -129,7 +131,8 @@ impl Recovery {
             journals: self.journals.contents(),
             make_room,
         };
-        let (mut log, state) = open(&self.dir.path, partition, opening)?;
+        let (mut log, mut state) = open(&self.dir.path, partition, opening)?;
+        state.endorsements = self.dir.checkpoints.endorsements.get(partition.id);
         if self.journals.needs_sync(partition.id) {
             log.flush()?;
         }
@@ -242,6 +245,9 @@ fn describe(partition: TopicPartition, opened: &Opened, journals: &OldJournals) 
             is_unopened: false,
             highest_leader_epoch: opened.epochs.latest().unwrap_or(LeaderEpoch::NONE),
             last_epoch: opened.epochs.latest().unwrap_or(LeaderEpoch::NONE),
+            endorsed_epoch: opened
+                .endorsements
+                .epoch_of(opened.epochs.before(opened.log_end), opened.log_end),
             log_end_offset: log.log_end_offset(),
             unflushed: opened.unflushed_mark || journals.is_damaged(),
         },
@@ -251,6 +257,7 @@ fn describe(partition: TopicPartition, opened: &Opened, journals: &OldJournals) 
             is_unopened: true,
             highest_leader_epoch: LeaderEpoch::NONE,
             last_epoch: LeaderEpoch::NONE,
+            endorsed_epoch: None,
             log_end_offset: Offset(0),
             unflushed: true,
         },

@@ -325,8 +325,8 @@ impl Draft {
         }
         let awaits_complete_log = new.replicas.iter().any(|&broker| new.is_complete(broker));
         let furthest = furthest_log(new, |broker| new.last_known_end(broker)).filter(|_| !awaits_complete_log);
-        let is_as_long =
-            |&broker: &NodeId| furthest.is_some_and(|holder| new.last_known_end(holder) == new.last_known_end(broker));
+        let records_of = |broker| new.last_known_end(broker).map(LogEnd::unendorsed);
+        let is_as_long = |&broker: &NodeId| furthest.is_some_and(|holder| records_of(holder) == records_of(broker));
         let mut longest = new.replicas.iter().copied().filter(is_as_long);
         if let Some(leader) = longest.find(|&broker| image.may_replica_lead(new, broker)) {
             return Elected::WithLoss(leader, Cause::LastKnownElection);

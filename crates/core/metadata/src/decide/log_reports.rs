@@ -7,7 +7,7 @@
 
 use klamm_metadata_records::metadata::Cause;
 use klamm_metadata_records::requests::LogReport;
-use klamm_types::{LeaderEpoch, LogEndOffset, NodeId};
+use klamm_types::{LeaderEpoch, NodeId};
 
 use super::leadership::{Draft, read_partition};
 use super::objections;
@@ -32,10 +32,7 @@ pub(super) fn note_log(overlay: &mut Overlay, broker: NodeId, report: &LogReport
     if state.leader_epoch != LeaderEpoch(report.leader_epoch) || report.log_end_offset < 0 {
         return Ok(());
     }
-    let end = LogEnd {
-        last_epoch: LeaderEpoch(report.last_epoch),
-        end_offset: LogEndOffset(report.log_end_offset),
-    };
+    let end = LogEnd::new(report.last_epoch, report.log_end_offset, report.endorsed_epoch);
     if report.objects {
         objections::hear(overlay, key, broker, end);
         return Ok(());

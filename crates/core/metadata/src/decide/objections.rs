@@ -33,7 +33,7 @@ pub(super) fn hear(overlay: &mut Overlay, key: TopicPartition, follower: NodeId,
 
 fn judge(state: &PartitionState, history: &[PartitionEntry], follower: NodeId, end: LogEnd) -> (Draft, Cause) {
     let mut draft = Draft::new(state);
-    if let Some(epoch) = unrecorded_loss(history).filter(|&epoch| end.last_epoch < epoch) {
+    if let Some(epoch) = unrecorded_loss(history).filter(|&epoch| end.ranking_epoch < epoch) {
         draft.loss_epoch = Some(epoch);
         return (draft, Cause::LogReported);
     }
@@ -56,7 +56,7 @@ fn judge(state: &PartitionState, history: &[PartitionEntry], follower: NodeId, e
     } else if state
         .elr
         .iter()
-        .any(|&member| !has_followed(history, member, end.last_epoch))
+        .any(|&member| !has_followed(history, member, end.ranking_epoch))
     {
         draft
             .disqualified

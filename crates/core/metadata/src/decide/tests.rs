@@ -312,6 +312,11 @@ fn old_copies() {
 }
 
 #[test]
+fn endorsements() {
+    check_scripts(include_str!("tests/endorsements.txt"), World::new, World::run);
+}
+
+#[test]
 fn passing_faults() {
     check_scripts(include_str!("tests/passing_faults.txt"), World::trusting, World::run);
 }

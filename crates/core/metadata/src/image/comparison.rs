@@ -4,6 +4,9 @@
 //! of them is an old copy. Without a second eligible log, the other replicas serve as *witnesses*. A witness's later
 //! epoch does not prove that it has all committed records, so it competes only once it has confirmed that its log
 //! contains the eligible log.
+//!
+//! Logs are ranked by [`LogEnd::ranking_epoch`] first. An old copy that has led may have endorsed itself, so an
+//! endorsement never wins against a log that is known to contain the endorsed log.
 
 use klamm_metadata_records::metadata::Cause;
 use klamm_types::{LeaderEpoch, NodeId, TopicPartition};
@@ -61,8 +64,11 @@ impl Image {
         let counts = |broker: NodeId| state.elr.contains(&broker) || !has_second_opinion;
         let competes =
             |broker| counts(broker) && state.contenders.contains(&broker) && self.may_replica_lead(state, broker);
-        let winner = furthest_reported_log(state, competes).unwrap_or(first);
-        let Some(longest) = state.reported_end(winner) else {
+        let winner = furthest_log(state, |broker| {
+            state.contending_end(broker).filter(|_| competes(broker))
+        });
+        let winner = winner.unwrap_or(first);
+        let Some(longest) = state.contending_end(winner) else {
             return Some(Comparison {
                 winner,
                 awaited: vec![winner],
@@ -70,7 +76,8 @@ impl Image {
         };
         let is_awaited = |&broker: &NodeId| match state.reported_end(broker) {
             Some(end) if state.elr.contains(&broker) => end.is_ahead_of(longest),
-            Some(end) => counts(broker) && state.follows_last_loss(end) && end.is_ahead_of(longest),
+            Some(_) if competes(broker) => false,
+            Some(end) => counts(broker) && state.follows_last_loss(end) && end.may_extend(longest),
             None if has_second_opinion || has_objection => false,
             None if state.is_complete(broker) => true,
             None => {
@@ -95,23 +102,45 @@ impl PartitionState {
             return None;
         }
         let own = self.reported_end(witness).filter(|&end| self.follows_last_loss(end))?;
-        let eligible = self.reported_end(furthest_reported_log(self, |broker| self.elr.contains(&broker))?)?;
-        own.is_ahead_of(eligible).then_some(eligible)
+        self.furthest_eligible_end()
+            .filter(|&eligible| own.may_extend(eligible))
+    }
+
+    fn furthest_eligible_end(&self) -> Option<LogEnd> {
+        self.reported_end(furthest_reported_log(self, |broker| self.elr.contains(&broker))?)
+    }
+
+    /// The end by which a contender is ranked. A witness shares the endorsement of the eligible log that it contains.
+    fn contending_end(&self, contender: NodeId) -> Option<LogEnd> {
+        let mut end = self.reported_end(contender)?;
+        if !self.elr.contains(&contender)
+            && let Some(eligible) = self.furthest_eligible_end()
+            && end.unendorsed() > eligible.unendorsed()
+        {
+            end.ranking_epoch = end.ranking_epoch.max(eligible.ranking_epoch);
+        }
+        Some(end)
     }
 
     /// Whether a log with this end is free of records that the partition has given up.
     pub(crate) fn follows_last_loss(&self, end: LogEnd) -> bool {
-        Some(end.last_epoch) >= self.loss_epoch
+        Some(end.ranking_epoch) >= self.loss_epoch
     }
 }
 
 impl LogEnd {
     /// A log whose records have all been deleted has no last epoch, so only its offset counts.
     fn is_ahead_of(self, other: LogEnd) -> bool {
-        if self.last_epoch == LeaderEpoch::NONE || other.last_epoch == LeaderEpoch::NONE {
+        let is_emptied = self.last_epoch == LeaderEpoch::NONE || other.last_epoch == LeaderEpoch::NONE;
+        if is_emptied || self.last_epoch == other.last_epoch {
             return self.end_offset > other.end_offset;
         }
         self > other
+    }
+
+    /// Whether this log may have committed records that the other log lacks, if the other log is an old copy.
+    fn may_extend(self, other: LogEnd) -> bool {
+        self.is_ahead_of(other) || self.unendorsed().is_ahead_of(other.unendorsed())
     }
 }
 
@@ -142,7 +171,10 @@ pub(crate) fn furthest_log(state: &PartitionState, end_of: impl Fn(NodeId) -> Op
         .rev()
         .filter_map(|&replica| Some((end_of(replica)?, replica)));
     let logs = logs.filter(|(end, _)| !end.is_missing());
-    let (newest, holder) = logs.clone().max_by_key(|(end, _)| *end)?;
+    let best = logs.clone().map(|(end, _)| end).max()?;
+    // Of two logs whose last records have the same epoch, the longer one contains the other.
+    let extensions = logs.clone().filter(|(end, _)| end.last_epoch == best.last_epoch);
+    let (newest, holder) = extensions.max_by_key(|(end, _)| (end.end_offset, end.ranking_epoch))?;
     // A log whose records have all been deleted has no last epoch, but every offset below its end was committed.
     let emptied = logs.filter(|(end, _)| end.last_epoch == LeaderEpoch::NONE && end.end_offset > newest.end_offset);
     Some(emptied.max_by_key(|(end, _)| *end).map_or(holder, |(_, broker)| broker))

@@ -181,39 +181,51 @@ pub struct LastKnown {
     pub log_end: Option<LogEnd>,
 }
 
-/// The end of a log. Elections compare the epoch of the last record first, then the offset.
+/// The end of a log. Elections compare the fields in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogEnd {
+    /// The epoch of the last record, or a later epoch whose leader has endorsed exactly this log.
+    pub ranking_epoch: LeaderEpoch,
     pub last_epoch: LeaderEpoch,
     pub end_offset: LogEndOffset,
 }
 
 impl LogEnd {
-    pub(crate) const EMPTY: LogEnd = LogEnd {
-        last_epoch: LeaderEpoch::NONE,
-        end_offset: LogEndOffset(0),
-    };
+    pub(crate) const EMPTY: LogEnd = LogEnd::without_epoch(0);
     /// After a quorum recovery, the replica has no log because its data directory was replaced.
-    pub(crate) const NEW_DISK: LogEnd = LogEnd {
-        last_epoch: LeaderEpoch::NONE,
-        end_offset: LogEndOffset(-1),
-    };
+    pub(crate) const NEW_DISK: LogEnd = LogEnd::without_epoch(-1);
     /// After a quorum recovery, the replica's data directory is intact but no longer has the log.
-    pub(crate) const DELETED: LogEnd = LogEnd {
-        last_epoch: LeaderEpoch::NONE,
-        end_offset: LogEndOffset(-2),
-    };
+    pub(crate) const DELETED: LogEnd = LogEnd::without_epoch(-2);
     /// The replica's directory is offline. The log counts again if the directory returns intact.
-    pub(crate) const OFFLINE: LogEnd = LogEnd {
-        last_epoch: LeaderEpoch::NONE,
-        end_offset: LogEndOffset(-3),
-    };
+    pub(crate) const OFFLINE: LogEnd = LogEnd::without_epoch(-3);
     /// An I/O error has stopped the replica while it held every committed record. The replica becomes eligible again
     /// once recovery has found its log whole.
-    pub(crate) const STOPPED: LogEnd = LogEnd {
-        last_epoch: LeaderEpoch::NONE,
-        end_offset: LogEndOffset(-4),
-    };
+    pub(crate) const STOPPED: LogEnd = LogEnd::without_epoch(-4);
+
+    const fn without_epoch(end_offset: i64) -> LogEnd {
+        LogEnd {
+            ranking_epoch: LeaderEpoch::NONE,
+            last_epoch: LeaderEpoch::NONE,
+            end_offset: LogEndOffset(end_offset),
+        }
+    }
+
+    /// Reads the fields of a message.
+    pub(crate) fn new(last_epoch: i32, end_offset: i64, endorsed_epoch: Option<i32>) -> LogEnd {
+        LogEnd {
+            ranking_epoch: LeaderEpoch(last_epoch.max(endorsed_epoch.unwrap_or(last_epoch))),
+            last_epoch: LeaderEpoch(last_epoch),
+            end_offset: LogEndOffset(end_offset),
+        }
+    }
+
+    /// The end without its endorsement. Logs that agree in this have the same records.
+    pub(crate) fn unendorsed(self) -> LogEnd {
+        LogEnd {
+            ranking_epoch: self.last_epoch,
+            ..self
+        }
+    }
 
     pub fn is_missing(self) -> bool {
         [LogEnd::NEW_DISK, LogEnd::DELETED, LogEnd::OFFLINE, LogEnd::STOPPED].contains(&self)
@@ -268,6 +280,7 @@ impl LastKnown {
             log_end: self.log_end.map(|end| schema::LogEnd {
                 last_epoch: end.last_epoch.0,
                 end_offset: end.end_offset.0,
+                endorsed_epoch: (end.ranking_epoch > end.last_epoch).then_some(end.ranking_epoch.0),
             }),
         }
     }
@@ -275,10 +288,9 @@ impl LastKnown {
     fn from_message(message: &schema::LastKnownReplica) -> LastKnown {
         LastKnown {
             broker: NodeId(message.broker),
-            log_end: message.log_end.map(|end| LogEnd {
-                last_epoch: LeaderEpoch(end.last_epoch),
-                end_offset: LogEndOffset(end.end_offset),
-            }),
+            log_end: message
+                .log_end
+                .map(|end| LogEnd::new(end.last_epoch, end.end_offset, end.endorsed_epoch)),
         }
     }
 }

@@ -29,6 +29,11 @@ impl Image {
         self.metadata_level() >= INTEGRITY_LEVEL
     }
 
+    /// Whether every broker stores and reports the endorsements of its logs.
+    pub fn has_endorsements(&self) -> bool {
+        self.metadata_level() >= INTEGRITY_LEVEL
+    }
+
     pub fn log_request(&self, topic: &Topic, state: &PartitionState, broker: NodeId) -> Option<LogRequest> {
         if state.isr.contains(&broker) || !state.replicas.contains(&broker) || self.is_replica_offline(state, broker) {
             return None;

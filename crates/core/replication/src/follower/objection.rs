@@ -26,7 +26,7 @@ impl Follower {
             && self.is_newest(answered.leader, answered.subscription)
             && answered.leader_epoch == self.epoch;
         let loses_records = to < ctx.log.high_watermark.into() && !ctx.log.is_empty();
-        is_awaited && loses_records && ctx.log.last_epoch() >= from
+        is_awaited && loses_records && ctx.log.ranking_epoch(ctx.log.accepted) >= from
     }
 
     pub fn object(&mut self, ctx: &mut Context<'_>) {
@@ -36,6 +36,7 @@ impl Follower {
         ctx.effects.push(Effect::ReportLog(LogReport {
             leader_epoch: self.epoch,
             last_epoch: ctx.log.last_epoch(),
+            endorsed_epoch: ctx.log.endorsed_epoch(ctx.log.written),
             end: ctx.log.written,
             is_overdue: false,
             finding: Some(LogFinding::LeaderLacksRecords),

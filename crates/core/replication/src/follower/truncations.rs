@@ -1,11 +1,54 @@
 //! Where a follower truncates or restarts its log, so that it can continue with the leader's batches.
 
 use klamm_record::Batch;
-use klamm_types::{LeaderEpoch, Offset};
+use klamm_types::{LeaderEpoch, LogStartOffset, Offset};
 
+use super::{Follower, State};
+use crate::effect::{Alarm, Effect};
 use crate::log_state::Truncation;
 use crate::producers::{PRODUCERS_TOLD_MAX, ProducerTable};
 use crate::replica::Context;
+use crate::tier::TierStart;
+
+impl Follower {
+    pub(super) fn truncate(&mut self, ctx: &mut Context<'_>, truncation: Truncation) {
+        let (Truncation::To(to) | Truncation::RestartAt(to)) = truncation;
+        if truncation == Truncation::RestartAt(ctx.log.local_start.into()) {
+            // The next subscription adds the transactions that only the truncated records had ended.
+            let producers = ctx.log.producers.below(to, PRODUCERS_TOLD_MAX);
+            return self.restart(ctx, to, producers);
+        }
+        self.begin_truncating(ctx, to);
+        ctx.log.want_truncation(truncation);
+    }
+
+    pub(super) fn restart(&mut self, ctx: &mut Context<'_>, at: Offset, producers: ProducerTable) {
+        self.begin_truncating(ctx, at);
+        ctx.log.want_restart(at, producers);
+    }
+
+    /// Loses nothing: the bucket or the leader has every record of this log.
+    pub(super) fn restart_at_tier(&mut self, ctx: &mut Context<'_>, start: TierStart) {
+        if !ctx.log.is_tiered() {
+            // Until this broker's metadata show the tier, the replica would take the tiered end for the log start.
+            return self.wait(ctx);
+        }
+        (self.state, self.begins_for) = (State::Truncating, LogStartOffset(0));
+        self.tier_start = Some((start.offset(), start.epochs.before(start.offset())));
+        ctx.log.want_restart_at_tier(start);
+    }
+
+    fn begin_truncating(&mut self, ctx: &mut Context<'_>, to: Offset) {
+        (ctx.log.has_diverged, self.tier_start) = (true, None);
+        let high_watermark = ctx.log.high_watermark;
+        // An empty log that begins a little earlier loses nothing.
+        if to < high_watermark.into() && !ctx.log.is_empty() {
+            ctx.effects
+                .push(Effect::Raise(Alarm::TruncatedBelowHighWatermark { to, high_watermark }));
+        }
+        self.state = State::Truncating;
+    }
+}
 
 /// Where to truncate. The leader's log holds `epoch` up to `end_offset`; this log may hold less of that epoch, or none.
 pub(super) fn divergence(ctx: &Context<'_>, epoch: LeaderEpoch, end_offset: Offset) -> Truncation {

@@ -185,8 +185,7 @@ impl Leader {
             let Some(peer) = self.peers.get(&node) else {
                 continue;
             };
-            let silent = self.silent_at(node, peer).is_some_and(|at| at <= now);
-            if silent || self.late_at(node, peer).is_some_and(|at| at <= now) {
+            if self.out_of_sync_at(node, peer).is_some_and(|at| at <= now) {
                 self.late.insert(node);
             } else {
                 self.late.remove(&node);
@@ -199,6 +198,15 @@ impl Leader {
                 reason: ReplaceReason::SlowDisk,
             });
         }
+    }
+
+    fn out_of_sync_at(&self, node: NodeId, peer: &Peer) -> Option<Moment> {
+        let moments = [
+            self.silent_at(node, peer),
+            self.late_at(node, peer),
+            self.endorsing.late_at(peer),
+        ];
+        moments.into_iter().flatten().min()
     }
 
     /// When an unsubscribed follower falls, or fell, out of sync. A follower unsubscribes when its disk has no space
@@ -268,7 +276,8 @@ impl Leader {
             Durability::Fsync => self.behind_at(self.view.leader?, Some(log.flushed)),
             Durability::Replicated => None,
         };
-        let late_at = unwritten.into_iter().chain(unflushed).min()?;
+        let unendorsed = self.endorsing.own_late_at(log);
+        let late_at = unwritten.into_iter().chain(unflushed).chain(unendorsed).min()?;
         let again = self
             .replace_asked
             .map_or(Moment(0), |asked| asked + settings.lag_time_max);
@@ -290,8 +299,7 @@ impl Leader {
             consider(peer.awaited_until());
             // A member that is known to be late is already being removed by the proposal.
             if self.view.isr.contains(node) && !self.late.contains(node) {
-                consider(self.late_at(*node, peer));
-                consider(self.silent_at(*node, peer));
+                consider(self.out_of_sync_at(*node, peer));
             }
         }
         deadline
@@ -318,7 +326,8 @@ impl Leader {
     }
 
     /// The durable log end of a follower that may join the ISR at the high watermark. The follower needs an active broker,
-    /// all records from before this leader epoch, the log end of `replica.lag.time.max.ms` ago, and the log start.
+    /// all records from before this leader epoch, the log end of `replica.lag.time.max.ms` ago, the log start, and the
+    /// endorsements that the leader holds.
     fn candidate_end(&self, ctx: &Context<'_>, node: NodeId) -> Option<Offset> {
         if node == ctx.me || self.view.isr.contains(&node) || self.view.left_out.contains(&node) {
             return None;
@@ -335,6 +344,7 @@ impl Leader {
         let log_start = peer.acked.and_then(|acked| acked.log_start);
         let is_candidate = active
             && end_offset >= self.epoch_start
+            && (!peer.is_storing_endorsements() || ctx.log.live_endorsements().next().is_none())
             && self.lag_samples.reaches(Some(end_offset))
             && log_start.is_none_or(|log_start| log_start >= ctx.log.log_start);
         is_candidate.then_some(end_offset)

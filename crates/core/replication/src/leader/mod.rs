@@ -6,6 +6,7 @@
 //! sent what its credit allows, and the wanted ISR has been requested.
 
 mod deletions;
+mod endorsing;
 mod invalid;
 mod isolation;
 mod isr;
@@ -36,6 +37,7 @@ use crate::promises;
 use crate::replica::Context;
 use crate::view::{Durability, PartitionView};
 use deletions::Deletion;
+use endorsing::Endorsing;
 use isr::Proposal;
 use mirroring::SourceStart;
 use pace::Paces;
@@ -54,6 +56,7 @@ pub(crate) struct Leader {
     pub epoch: LeaderEpoch,
     /// The log end when the epoch began. Earlier leaders wrote everything below it.
     pub epoch_start: Offset,
+    endorsing: Endorsing,
     /// The committed state, as the newest image shows it.
     view: Arc<PartitionView>,
     proposal: Option<Proposal>,
@@ -100,6 +103,7 @@ impl Leader {
         Leader {
             epoch: view.leader_epoch,
             epoch_start,
+            endorsing: Endorsing::new(ctx.log, &view),
             view,
             proposal: None,
             propose_after: None,
@@ -223,6 +227,7 @@ impl Leader {
         self.paces = Paces::default();
         self.late.clear();
         self.isolation = None;
+        self.endorsing.due_at = None;
         for peer in self.peers.values_mut() {
             peer.silent_since = now;
         }
@@ -235,13 +240,16 @@ impl Leader {
         self.restore_lost_markers(ctx);
         self.track_progress(ctx);
         self.track_pursuits(ctx);
-        if let Some(offset) = self.committed_offset(ctx) {
+        if let Some(offset) = self.committed_offset(ctx)
+            && self.may_commit(ctx.log, offset)
+        {
             let high_watermark = HighWatermark::from(offset);
             if ctx.log.raise_high_watermark(high_watermark) {
                 let minimum = self.view.min_insync_effective();
                 promises::raised(high_watermark, self.held(ctx), minimum);
             }
         }
+        self.endorse(ctx);
         self.waiting
             .complete(AckCondition::Written, ctx.log.written, ctx.effects);
         let own = ctx.log.counted(self.view.settings.durability);

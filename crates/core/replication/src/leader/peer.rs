@@ -22,6 +22,7 @@ pub(crate) struct Acked {
     pub flushed: Offset,
     /// The log start on the follower's disk; `None` if its version does not report it.
     pub log_start: Option<LogStartOffset>,
+    pub is_storing_endorsements: bool,
 }
 
 impl Acked {
@@ -108,6 +109,10 @@ impl Peer {
 
     pub fn durable_end(&self, durability: Durability) -> Option<Offset> {
         self.acked.map(|acked| acked.durable_end(durability))
+    }
+
+    pub fn is_storing_endorsements(&self) -> bool {
+        self.acked.is_some_and(|acked| acked.is_storing_endorsements)
     }
 
     /// Until when the high watermark waits for this follower, which is outside the ISR.

@@ -58,6 +58,7 @@ impl Replica {
             effects.push(Effect::ReportLog(LogReport {
                 leader_epoch: view.leader_epoch,
                 last_epoch: self.log.last_epoch(),
+                endorsed_epoch: self.endorsed_epoch().filter(|_| !is_unreadable),
                 end: if is_unreadable { Offset(0) } else { self.log.written },
                 is_overdue: reporting.overdue_at <= now,
                 finding,

@@ -238,6 +238,7 @@ impl Replica {
             Event::LocalStartAdvanced { local_start } => self.log.local_start_advanced(local_start),
             Event::TierStateLoaded(state) => self.tier_state_loaded(state),
             Event::LogStartStored { log_start } => self.log.log_start_stored(log_start),
+            Event::EndorsementsStored(stored) => self.log.endorsements_stored(&stored),
             Event::TombstonesExpired { below } => self.tombstones_expired(now, below, effects),
             Event::RecopyOffsetStored { offset } => self.recopy_offset_stored(offset),
             Event::ReadDamaged { from } => self.read_damaged(now.moment, from, effects),

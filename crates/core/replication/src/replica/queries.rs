@@ -6,6 +6,7 @@ use klamm_types::{BrokerEpoch, ErrorCode, HighWatermark, LeaderEpoch, LogStartOf
 
 use super::{Replica, RoleState};
 use crate::effect::Role;
+use crate::endorsements::Endorsements;
 use crate::epochs::EpochEnd;
 use crate::event::{FlushId, Isolation};
 use crate::producers::ProducerTable;
@@ -85,6 +86,15 @@ impl Replica {
     /// The leader epoch of the last record; `NONE` in an empty log.
     pub fn last_epoch(&self) -> LeaderEpoch {
         self.log.last_epoch()
+    }
+
+    pub fn endorsements(&self) -> &Endorsements {
+        &self.log.endorsements
+    }
+
+    /// The later leader epoch that began with exactly this log, if the replica holds its endorsement.
+    pub fn endorsed_epoch(&self) -> Option<LeaderEpoch> {
+        self.log.endorsed_epoch(self.log.written)
     }
 
     /// Whether the leader may lack the records that the pending truncation removes.

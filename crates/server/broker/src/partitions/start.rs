@@ -180,7 +180,7 @@ fn open_directory(
         threads: Threads::start(config).map_err(StartError::Threads)?,
         health: Arc::new(health),
         probe: Default::default(),
-        log_starts: Default::default(),
+        unstored: Default::default(),
         retiring: Mutex::default(),
         unclean: false.into(),
         is_closed: false.into(),

@@ -4,13 +4,14 @@
 use bytes::Bytes;
 use klamm_log::BatchBytes;
 use klamm_proto::replica::v1::{
-    Accepted, Acknowledgement, Diverged, EpochStart, HighWatermarkUpdate, OutOfRange, PartitionBatches,
-    ReceivingPartition, Refused, Subscription, SubscriptionAnswer, Tiered, Unsubscription, subscription_answer,
+    Accepted, Acknowledgement, Diverged, Endorsement as EndorsementMessage, EpochStart, HighWatermarkUpdate,
+    OutOfRange, PartitionBatches, ReceivingPartition, Refused, Subscription, SubscriptionAnswer, Tiered,
+    Unsubscription, subscription_answer,
 };
 use klamm_record::{BatchError, Batches, CheckRules};
 use klamm_replication::effect::AcknowledgeToLeader;
 use klamm_replication::{
-    Acknowledge, Event, Lane, ProducerTable, ReplicaBatches, SnapshotError, Subscribe, SubscribeAnswer,
+    Acknowledge, Endorsement, Event, Lane, ProducerTable, ReplicaBatches, SnapshotError, Subscribe, SubscribeAnswer,
     SubscriptionNumber, TierStart, event,
 };
 use klamm_types::{
@@ -111,6 +112,7 @@ pub fn to_acknowledgement(key: SubscriptionKey, acknowledge: &AcknowledgeToLeade
         flushed: acknowledge.flushed.0,
         credit: acknowledge.credit_bytes,
         log_start_offset: Some(acknowledge.log_start.0),
+        storing_endorsements: acknowledge.is_storing_endorsements,
     }
 }
 
@@ -124,6 +126,7 @@ pub fn from_acknowledgement(message: &Acknowledgement, follower: NodeId, broker_
         flushed: Offset(message.flushed),
         credit_bytes: message.credit,
         log_start: message.log_start_offset.map(LogStartOffset),
+        is_storing_endorsements: message.storing_endorsements,
     }
 }
 
@@ -162,11 +165,13 @@ pub fn to_answer(key: SubscriptionKey, answer: &SubscribeAnswer) -> Subscription
             log_start,
             recopy_offset,
             open_transactions,
+            endorsements,
         } => Answer::Accepted(Accepted {
             high_watermark: high_watermark.0,
             log_start_offset: log_start.0,
             recopy_offset: recopy_offset.0,
             open_transactions: open_transactions.as_ref().map(|producers| producers.encode()),
+            endorsements: endorsements.iter().map(to_endorsement).collect(),
         }),
         SubscribeAnswer::Diverged { epoch, end_offset } => Answer::Diverged(Diverged {
             epoch: epoch.0,
@@ -205,6 +210,7 @@ pub fn from_answer(message: &SubscriptionAnswer, leader: NodeId) -> Result<Event
                 .map(|bytes| ProducerTable::decode(bytes).map(Box::new))
                 .transpose()
                 .map_err(MessageError::Producers)?,
+            endorsements: accepted.endorsements.iter().map(from_endorsement).collect(),
         },
         Answer::Diverged(diverged) => SubscribeAnswer::Diverged {
             epoch: LeaderEpoch(diverged.epoch),
@@ -238,6 +244,22 @@ pub fn from_answer(message: &SubscriptionAnswer, leader: NodeId) -> Result<Event
         leader_epoch: LeaderEpoch(message.leader_epoch),
         answer,
     }))
+}
+
+fn to_endorsement(endorsement: Endorsement) -> EndorsementMessage {
+    EndorsementMessage {
+        epoch: endorsement.epoch.0,
+        last_epoch: endorsement.last_epoch.0,
+        end_offset: endorsement.end.0,
+    }
+}
+
+fn from_endorsement(message: &EndorsementMessage) -> Endorsement {
+    Endorsement {
+        epoch: LeaderEpoch(message.epoch),
+        last_epoch: LeaderEpoch(message.last_epoch),
+        end: Offset(message.end_offset),
+    }
 }
 
 fn to_tiered(start: &TierStart) -> Tiered {

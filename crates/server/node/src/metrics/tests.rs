@@ -18,6 +18,7 @@ pub fn status(role: PartitionRole, isr: &[i32]) -> PartitionStatus {
         log_start_offset: LogStartOffset(5),
         log_end_offset: Offset(50),
         last_epoch: LeaderEpoch(0),
+        endorsed_epoch: None,
         flushed_offset: Offset(40),
         high_watermark: HighWatermark(45),
         size_bytes: 1000,

@@ -7,7 +7,7 @@ use klamm_log::{AppendError, Log, LogConfig, Read, ReadError};
 use klamm_partition::set_aside::Protection;
 use klamm_partition::{CheckpointOffsets, Truncation, TruncationError, fault_of};
 use klamm_record::{AbortedTransaction, Batch, CheckRules};
-use klamm_replication::{AppendId, Event, Role};
+use klamm_replication::{AppendId, Endorsements, Event, Role};
 use klamm_types::{LogStartOffset, Offset};
 
 use super::hosted::{Here, Process};
@@ -123,6 +123,24 @@ impl World {
                 self.now + 25 * MS,
                 AtReplica::LogStartDone(here.own.opened_at, log_start),
             ),
+        }
+    }
+
+    pub(super) fn store_endorsements(&mut self, here: &Here<'_>, endorsements: Endorsements) {
+        let file = &here.own.data.checkpoints.endorsements;
+        file.set(here.own.named.id, endorsements.clone());
+        let at = self.now + self.disk_delay(here.broker, 900, 30 * MS);
+        let done = AtReplica::EndorsementsDone(here.own.opened_at, endorsements);
+        self.tell_replica(here.replica_id(), at, done);
+    }
+
+    /// Writes the endorsements, or tries again later.
+    pub(super) fn endorsements_done(&mut self, here: &mut Here<'_>, endorsements: Endorsements) {
+        if here.own.data.checkpoints.endorsements.write().is_ok() {
+            self.feed(here, Event::EndorsementsStored(endorsements));
+        } else {
+            let again = AtReplica::EndorsementsDone(here.own.opened_at, endorsements);
+            self.tell_replica(here.replica_id(), self.now + 25 * MS, again);
         }
     }
 

@@ -38,6 +38,7 @@ impl World {
                 is_unopened: false,
                 highest_leader_epoch: highest.max(last_epoch),
                 last_epoch,
+                endorsed_epoch: own.replica.endorsed_epoch(),
                 log_end_offset: own.log.log_end_offset(),
                 unflushed: before.is_some_and(|before| before.unflushed),
             };

@@ -106,10 +106,12 @@ impl World {
             AtReplica::Event(event) => self.feed(here, *event),
             // A broker ends a replica's disk jobs before it releases the replica.
             AtReplica::LogStartDone(opened_at, _)
+            | AtReplica::EndorsementsDone(opened_at, _)
             | AtReplica::Compact(opened_at, _)
             | AtReplica::Compacted(opened_at, _)
                 if opened_at != here.own.opened_at => {}
             AtReplica::LogStartDone(_, log_start) => self.log_start_done(here, log_start),
+            AtReplica::EndorsementsDone(_, endorsements) => self.endorsements_done(here, endorsements),
             AtReplica::Compact(_, job) => self.run_compaction(here, *job),
             AtReplica::Compacted(_, result) => self.finish_compaction(here, *result),
             AtReplica::RetryTruncation => self.retry_truncation(here),

@@ -110,6 +110,7 @@ impl World {
                 return advance_log_start(&mut here.own.log, &here.own.named.name, to);
             }
             Effect::StoreRecopyOffset { offset } => return Some(here.own.store_recopy_offset(offset)),
+            Effect::StoreEndorsements(endorsements) => self.store_endorsements(here, endorsements),
             Effect::StoreLogStart { log_start } => self.store_log_start(here, log_start),
 
             Effect::ProduceAccepted(_) => {}

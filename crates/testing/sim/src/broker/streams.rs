@@ -191,6 +191,7 @@ impl World {
                 written: told.written,
                 flushed: told.flushed,
                 log_start: Some(told.log_start),
+                is_storing_endorsements: told.is_storing_endorsements,
                 credit_bytes: told.credit_bytes,
             })),
             Message::Unsubscribe(from) => Some(Event::Unsubscribe(event::Unsubscribe {

@@ -9,7 +9,7 @@ use klamm_partition::worker::{ColdPart, LogJob};
 use klamm_partition::{DiskJob, FutureReplica};
 use klamm_record::Batch;
 use klamm_replication::effect::Push;
-use klamm_replication::{Acks, AlterAttempt, AlterOutcome, AlterPartition, Event, IoFault, Lane};
+use klamm_replication::{Acks, AlterAttempt, AlterOutcome, AlterPartition, Endorsements, Event, IoFault, Lane};
 use klamm_tiering::read::Download;
 use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, LogStartOffset, Moment, Offset};
 
@@ -305,6 +305,7 @@ pub enum AtReplica {
     Event(Box<Event>),
     /// Disk jobs identify their replica by the moment when it was opened.
     LogStartDone(Moment, LogStartOffset),
+    EndorsementsDone(Moment, Endorsements),
     Compact(Moment, Box<CompactionJob>),
     Compacted(Moment, Box<Result<CompactedTo, ReadError>>),
     RetryTruncation,

@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_metadata_records::requests::{DirectoryPath, DirectoryReport, LastRun, RegisterBrokerRequest};
 use klamm_metadata_records::uuid;
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{
-    BrokerEpoch, DirectoryId, ErrorCode, Incarnation, LeaderEpoch, LogEndOffset, NodeId, TopicPartition,
-};
+use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, Incarnation, LeaderEpoch, NodeId, TopicPartition};
 
 use super::{Basis, LEADER_EPOCH_MAX, malformed};
 use crate::decide::leadership::read_partition;
@@ -162,16 +160,15 @@ impl Report {
             self.short.insert((key, DirectoryId::from_slice(&log.directory_id)));
         }
         for log in &request.replica_logs {
-            if log.highest_leader_epoch > LEADER_EPOCH_MAX || log.last_epoch > log.highest_leader_epoch {
+            let end = LogEnd::new(log.last_epoch, log.log_end_offset, log.endorsed_epoch);
+            let highest_leader_epoch = LeaderEpoch(log.highest_leader_epoch).max(end.ranking_epoch);
+            if highest_leader_epoch.0 > LEADER_EPOCH_MAX || log.last_epoch > log.highest_leader_epoch {
                 return refuse("a log reports an impossible leader epoch");
             }
             let reported = ReportedLog {
                 directory: DirectoryId::from_slice(&log.directory_id),
-                highest_leader_epoch: LeaderEpoch(log.highest_leader_epoch),
-                end: LogEnd {
-                    last_epoch: LeaderEpoch(log.last_epoch),
-                    end_offset: LogEndOffset(log.log_end_offset),
-                },
+                highest_leader_epoch,
+                end,
                 unflushed: log.unflushed,
             };
             let key = read_partition(&log.topic_id, log.partition).map_err(malformed)?;

@@ -262,6 +262,7 @@ impl World {
                 partition,
                 highest_leader_epoch: epoch,
                 last_epoch: epoch,
+                endorsed_epoch: arguments.number("endorsed"),
                 log_end_offset: fields.next().expect("an end").parse().expect("a number"),
                 unflushed: fields.next() == Some("unflushed"),
                 ..Default::default()

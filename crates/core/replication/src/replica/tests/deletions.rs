@@ -128,6 +128,7 @@ fn a_log_that_begins_anew_begins_with_the_whole_batch() {
         high_watermark: HighWatermark(20),
         log_start: LogStartOffset(14),
         open_transactions: None,
+        endorsements: Default::default(),
     };
     let batches = |number| {
         Event::ReplicaBatches(ReplicaBatches {

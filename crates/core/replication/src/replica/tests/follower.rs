@@ -63,6 +63,7 @@ fn acknowledgement(number: SubscriptionNumber, written: i64, flushed: i64, credi
         written: Offset(written),
         flushed: Offset(flushed),
         log_start: LogStartOffset(0),
+        is_storing_endorsements: false,
         credit_bytes,
     })
 }

@@ -14,6 +14,7 @@ fn an_eligible_follower_reports_once_it_has_waited_in_vain() {
     let report = Effect::ReportLog(LogReport {
         leader_epoch: LeaderEpoch(5),
         last_epoch: LeaderEpoch(1),
+        endorsed_epoch: None,
         end: Offset(10),
         is_overdue: true,
         finding: None,

@@ -362,6 +362,7 @@ fn logs_are_compared_by_epochs() {
     };
     let accepted = |open_transactions| SubscribeAnswer::Accepted {
         open_transactions,
+        endorsements: Default::default(),
         recopy_offset: Offset(0),
         high_watermark: HighWatermark(5),
         log_start: LogStartOffset(5),

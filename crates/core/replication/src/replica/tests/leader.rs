@@ -428,6 +428,7 @@ fn credit_bounds_what_is_under_way() {
         written: Offset(2),
         flushed: Offset(0),
         log_start: None,
+        is_storing_endorsements: false,
         credit_bytes: 200,
     });
     assert_eq!(pushes(&stage.step(granted)), 1);

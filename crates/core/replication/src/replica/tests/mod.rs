@@ -4,6 +4,7 @@
 mod deletions;
 mod demotion;
 mod disk;
+mod endorsements;
 mod follower;
 mod isolation;
 mod isr;
@@ -238,6 +239,7 @@ impl Stage {
             written: Offset(written),
             flushed: Offset(flushed),
             log_start: None,
+            is_storing_endorsements: false,
             credit_bytes: 0,
         }))
     }
@@ -252,6 +254,7 @@ impl Stage {
             written: Offset(end),
             flushed: Offset(end),
             log_start: Some(LogStartOffset(log_start)),
+            is_storing_endorsements: false,
             credit_bytes: 0,
         }))
     }
@@ -351,6 +354,7 @@ pub fn accepted(high_watermark: i64) -> SubscribeAnswer {
         high_watermark: HighWatermark(high_watermark),
         log_start: LogStartOffset(0),
         open_transactions: None,
+        endorsements: Default::default(),
     }
 }
 

@@ -9,6 +9,7 @@ fn report(finding: LogFinding) -> Effect {
     Effect::ReportLog(LogReport {
         leader_epoch: LeaderEpoch(5),
         last_epoch: LeaderEpoch(1),
+        endorsed_epoch: None,
         end: Offset(10),
         is_overdue: false,
         finding: Some(finding),

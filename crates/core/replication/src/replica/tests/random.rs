@@ -24,6 +24,7 @@ fn answer_for(kind: u8, first: u8, second: u8) -> SubscribeAnswer {
             high_watermark: HighWatermark(i64::from(first)),
             log_start: LogStartOffset(0),
             open_transactions: None,
+            endorsements: Default::default(),
         },
         1 => SubscribeAnswer::Diverged {
             epoch: LeaderEpoch(i32::from(first % 6)),
@@ -144,6 +145,7 @@ fn event(stage: &mut Stage, (kind, first, second, third, fourth): Seeds) -> Even
             written: Offset(i64::from(third.max(fourth))),
             flushed: Offset(i64::from(fourth)),
             log_start: None,
+            is_storing_endorsements: false,
             credit_bytes: u64::from(first),
         }),
         5 => Event::Pushed(event::Pushed {

@@ -31,6 +31,7 @@ fn accepted_below(recopy_offset: i64) -> SubscribeAnswer {
         log_start: LogStartOffset(0),
         recopy_offset: Offset(recopy_offset),
         open_transactions: None,
+        endorsements: Default::default(),
     }
 }
 

@@ -307,6 +307,7 @@ fn a_follower_adopts_a_log_start_inside_its_first_batch_after_each_restart() {
         log_start,
         recopy_offset: Offset(0),
         open_transactions: None,
+        endorsements: Default::default(),
     };
     let push = |subscription| {
         Event::ReplicaBatches(ReplicaBatches {

@@ -277,6 +277,7 @@ fn an_empty_log_adopts_the_open_transactions_of_the_leader() {
             log_start: LogStartOffset(0),
             recopy_offset: Offset(0),
             open_transactions: Some(Box::new(leaders)),
+            endorsements: Default::default(),
         };
         let mut effects = stage.step(answered(number, accepted)).into_iter();
         effects.find_map(|effect| match effect {

@@ -18,9 +18,9 @@ use crate::partitions::state::command::Release;
 use crate::partitions::state::disk_writes::DiskWrites;
 use crate::partitions::state::health::Health;
 use crate::partitions::state::hosted::MarkGate;
-use crate::partitions::state::log_starts::LogStarts;
 use crate::partitions::state::scrubbing::Scrubbing;
 use crate::partitions::state::threads::Threads;
+use crate::partitions::state::unstored::Unstored;
 use crate::partitions::state::workers::BusyTimer;
 use crate::space::{Level, Room, Space};
 
@@ -83,7 +83,7 @@ pub(crate) struct Directory {
     pub health: Arc<Health>,
     pub scrubbing: Scrubbing,
     pub probe: BusyTimer,
-    pub log_starts: LogStarts,
+    pub unstored: Unstored,
     /// The queue of the job that renames and retires folders; `None` while no such job runs.
     pub retiring: Mutex<Option<Vec<DirectoryJob>>>,
     /// A log was not closed cleanly.

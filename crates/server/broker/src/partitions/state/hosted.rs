@@ -245,6 +245,7 @@ impl Hosted {
             log_start_offset: self.replica.log_start(),
             log_end_offset: self.replica.log_end(),
             last_epoch: log.and_then(Log::last_epoch).unwrap_or(self.replica.last_epoch()),
+            endorsed_epoch: self.replica.endorsed_epoch(),
             flushed_offset: self.replica.flushed(),
             high_watermark: self.replica.high_watermark(),
             size_bytes: log.map_or(0, Log::size_bytes),

@@ -9,7 +9,6 @@ pub(crate) mod fetches;
 pub(crate) mod health;
 pub(crate) mod inbox;
 pub(crate) mod latencies;
-pub(crate) mod log_starts;
 pub(crate) mod mailbox;
 pub(crate) mod placement;
 pub(crate) mod produce_trace;
@@ -19,6 +18,7 @@ pub(crate) mod scrubbing;
 pub(crate) mod share_call;
 pub(crate) mod shares;
 pub(crate) mod slow_log;
+pub(crate) mod unstored;
 pub(crate) mod unverified;
 
 // The messages to a worker.

@@ -153,6 +153,7 @@ fn log_message((partition, report): (&TopicPartition, &LogReport)) -> LogMessage
         partition: partition.partition.0,
         leader_epoch: report.leader_epoch.0,
         last_epoch: report.last_epoch.0,
+        endorsed_epoch: report.endorsed_epoch.map(|epoch| epoch.0),
         log_end_offset: report.end.0,
         overdue: report.is_overdue,
         contains_eligible_log: report.finding == Some(LogFinding::ContainsEligibleLog),

@@ -11,7 +11,7 @@ use crate::partitions::scrub;
 use crate::partitions::state::command::{Command, applying_for_thread};
 use crate::partitions::state::directory::Directory;
 use crate::partitions::state::shared::Shared;
-use crate::partitions::write::{deletions, journals};
+use crate::partitions::write::{deletions, endorsements, journals};
 use crate::space::{self, Level, User, Watch};
 
 /// How often logs are checked for compaction. Short, for the sake of topics that keep tombstones only for moments.
@@ -48,6 +48,7 @@ pub(crate) fn keep_house(shared: &Arc<Shared>, directory: &Arc<Directory>, stopp
         look_at_the_room(shared, directory, &mut watch, &mut due);
         throttle::space_measured(shared, directory);
         scrub::measure(shared);
+        endorsements::write(shared, directory);
         if is_due(&mut due.checkpoint, shared.config.checkpoint_interval) {
             journals::checkpoint(shared, directory);
             gather_checkpoints(shared, directory);

@@ -213,8 +213,7 @@ impl Worker {
             let path = moving.target.data.path.display();
             tracing::warn!(partition = &*hosted.name, %path, "a move waits until its target directory has more space");
         }
-        let log_starts = &self.ctx.directory.log_starts;
-        let stores_log_start = log_starts.0.lock().iter().any(|&(id, _)| id == partition);
+        let awaits_checkpoint = self.ctx.directory.unstored.contains(partition);
         // A job that changes the mark of unflushed records holds the gate.
         let changes_mark = Arc::strong_count(&hosted.mark_gate) > 1;
         let changes_files = hosted.compaction == Compaction::UnderWay || hosted.truncations.unfinished().is_some();
@@ -222,7 +221,7 @@ impl Worker {
             missing_bytes: progress.missing_bytes,
             free_bytes,
             bytes_per_second: rate(shared, partition),
-            is_quiet: !(stores_log_start || changes_mark || changes_files),
+            is_quiet: !(awaits_checkpoint || changes_mark || changes_files),
         })
     }
 

@@ -20,7 +20,7 @@ use crate::partitions::state::context::Context;
 use crate::partitions::state::hosted::Hosted;
 use crate::partitions::state::unverified::Unverified;
 use crate::partitions::to_controller::requests::{Damage, ReplaceRequest};
-use crate::partitions::write::{append, deletions, unflushed};
+use crate::partitions::write::{append, deletions, endorsements, unflushed};
 use crate::space::Level;
 
 /// Gives an event to the core, and performs all resulting effects.
@@ -125,6 +125,7 @@ fn perform(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, effect: Effect
             return advance_log_start(log, &hosted.name, to);
         }
         Effect::StoreLogStart { log_start } => deletions::store(ctx, hosted, log, log_start),
+        Effect::StoreEndorsements(all) => endorsements::store(ctx, hosted.id, all),
         Effect::StoreRecopyOffset { offset } => return Some(store_recopy_offset(log, &hosted.name, offset)),
 
         Effect::ProduceAccepted(accepted) => tell_offsets(hosted, accepted),

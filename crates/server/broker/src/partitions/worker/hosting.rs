@@ -222,12 +222,7 @@ impl Worker {
         }
         // The partition may move back, and its next replica must not inherit these states.
         self.broken.remove(&id);
-        self.ctx
-            .directory
-            .log_starts
-            .0
-            .lock()
-            .retain(|&(stored, _)| stored != id);
+        self.ctx.directory.unstored.forget(id);
         let log = match slot {
             Some(Slot::Ready(hosted, log)) => Some((log, hosted.mark_gate)),
             _ => None,

@@ -40,12 +40,12 @@ pub(crate) fn store(ctx: &Context, hosted: &Hosted, log: &Log, log_start: LogSta
         return;
     };
     ctx.directory.data.checkpoints.update(hosted.id, checkpoint);
-    ctx.directory.log_starts.0.lock().push((hosted.id, log_start));
+    ctx.directory.unstored.log_starts.lock().push((hosted.id, log_start));
     let (shared, directory) = (Arc::clone(&ctx.shared), Arc::clone(&ctx.directory));
     let second_copy = log.log_start_job();
     ctx.directory.threads.background.submit_required(move || {
         // An earlier job, or the housekeeper, may have taken this log start along.
-        if !directory.log_starts.0.lock().is_empty() {
+        if !directory.unstored.log_starts.lock().is_empty() {
             write(&shared, &directory);
         }
         if let Some(job) = second_copy {
@@ -57,7 +57,7 @@ pub(crate) fn store(ctx: &Context, hosted: &Hosted, log: &Log, log_start: LogSta
 /// Writes the checkpoints, and tells the cores whose log starts are on the disk now. If the disk refuses, the
 /// housekeeper's next checkpoint is the next attempt.
 pub(crate) fn write(shared: &Shared, directory: &Directory) {
-    let taken = std::mem::take(&mut *directory.log_starts.0.lock());
+    let taken = std::mem::take(&mut *directory.unstored.log_starts.lock());
     match directory.data.checkpoints.write() {
         Ok(()) => {
             let stored = taken
@@ -66,7 +66,7 @@ pub(crate) fn write(shared: &Shared, directory: &Directory) {
             shared.workers.send_events(stored, None, None);
         }
         Err(error) => {
-            directory.log_starts.0.lock().extend(taken);
+            directory.unstored.log_starts.lock().extend(taken);
             tracing::error!(error = chain(&error), "writing the checkpoints failed");
             directory.health.fail_for("writing the checkpoints", &error.source);
         }

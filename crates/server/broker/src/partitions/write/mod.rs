@@ -2,6 +2,7 @@
 
 pub(crate) mod append;
 pub(crate) mod deletions;
+pub(crate) mod endorsements;
 pub(crate) mod external_journal;
 pub(crate) mod flush;
 pub(crate) mod group_commits;

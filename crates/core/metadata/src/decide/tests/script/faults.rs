@@ -22,8 +22,8 @@ impl World {
         world
     }
 
-    /// `stop BROKER t-0`, `report BROKER t-0 end=N [last=EPOCH] [overdue|contains|objects]`, `wait minutes=N`,
-    /// `timeout` (of the elections that wait for logs) or `doctor`.
+    /// `stop BROKER t-0`, `report BROKER t-0 end=N [last=EPOCH] [endorsed=EPOCH] [overdue|contains|objects]`,
+    /// `wait minutes=N`, `timeout` (of the elections that wait for logs) or `doctor`.
     pub(super) fn fault_command(&mut self, arguments: &Arguments<'_>) -> Vec<String> {
         let mut request = r::ReportDamageRequest::default();
         match arguments.words[..] {
@@ -37,6 +37,7 @@ impl World {
                         .number("leader-epoch")
                         .unwrap_or(self.partition(place).leader_epoch.0),
                     last_epoch: arguments.number("last").unwrap_or(0),
+                    endorsed_epoch: arguments.number("endorsed"),
                     log_end_offset: arguments.number("end").expect("a log end"),
                     overdue: arguments.has("overdue"),
                     contains_eligible_log: arguments.has("contains"),

@@ -107,6 +107,7 @@ impl World {
                 partition,
                 highest_leader_epoch: epoch,
                 last_epoch: epoch,
+                endorsed_epoch: None,
                 log_end_offset: fields[3].parse().unwrap(),
                 unflushed: false,
                 directory_id: disk_bytes(broker, fields[1]),
