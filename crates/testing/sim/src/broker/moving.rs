@@ -40,7 +40,7 @@ pub struct Moving {
 pub enum MoveJob {
     Wait,
     Copy(LogSnapshot, u64),
-    Complete(Result<HeldLog, String>),
+    Complete(Result<Box<HeldLog>, String>),
 }
 
 impl World {
@@ -84,7 +84,7 @@ impl World {
                 copied.map(|bytes| Event::PieceCopied { bytes })
             }
             (MoveJob::Complete(held), Some(future)) => held.and_then(|held| {
-                let copy = future.complete(held, self.wall(replica_id.broker));
+                let copy = future.complete(*held, self.wall(replica_id.broker));
                 moving.copy = Some(copy.map_err(|error| chain(&error))?);
                 Ok(Event::CopyCompleted)
             }),
@@ -161,7 +161,7 @@ impl World {
                 here.own.stands_still = true;
                 here.host.waiting.insert(here.partition, Waiting::new());
                 let held = HeldLog::of(&here.own.replica, &mut here.own.log).map_err(|error| chain(&error));
-                self.schedule_move_job(here, delay, MoveJob::Complete(held));
+                self.schedule_move_job(here, delay, MoveJob::Complete(held.map(Box::new)));
             }
             Effect::Commit => self.commit_move(here),
             Effect::Discard => self.discard_copy(here),

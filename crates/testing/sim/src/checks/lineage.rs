@@ -29,6 +29,14 @@ impl Lineage {
         ends.max().unwrap_or(Offset::NONE)
     }
 
+    /// An epoch after this one whose leader has appended a batch below `end`.
+    pub fn rival(&self, epoch: LeaderEpoch, end: Offset) -> Option<LeaderEpoch> {
+        let mut later = self.batches.range((epoch.next(), Offset(0))..);
+        later
+            .find(|(_, (batch, _))| batch.base_offset() < end)
+            .map(|(&(epoch, _), _)| epoch)
+    }
+
     /// The batches of the log that ends here. They begin later than offset 0 if a leader once had an empty log.
     pub fn log(&self, last_epoch: Option<LeaderEpoch>, end: Offset) -> Vec<Batch> {
         let ending_at = |epoch: Option<LeaderEpoch>, end| self.batches.get(&(epoch?, end));

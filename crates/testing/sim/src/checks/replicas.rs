@@ -1,9 +1,9 @@
 //! Checks the invariants after each step of a replica.
 
-use klamm_invariants::{Broken, Held, core_orderings, intact_copy_wins, isr_superset, no_false_alarm};
+use klamm_invariants::{Broken, Held, Invariant, core_orderings, intact_copy_wins, isr_superset, no_false_alarm};
 use klamm_record::Batch;
 use klamm_replication::{Alarm, BrokerState, Durability, PartitionView, Role};
-use klamm_types::{NodeId, Offset};
+use klamm_types::{LeaderEpoch, NodeId, Offset};
 
 use super::Checks;
 use crate::broker::{Files, Here, ReadProblem, ReplicaId, read_batches};
@@ -89,6 +89,31 @@ impl Checks<'_> {
         self.check_log(here);
         if self.is_current(here) {
             self.check_last_stable(here);
+            self.hold(self.check_rank(here).map_err(|broken| broken.at(here.replica_id())));
+        }
+    }
+
+    /// An ISR member that has exactly the committed records must outrank every log that has ever lacked them, because a
+    /// quorum recovery could compare the logs at any moment.
+    fn check_rank(&self, here: &Here<'_>) -> Result<(), Broken> {
+        let (ledger, replica) = (&self.ledgers[here.partition], &here.own.replica);
+        let end = ledger.committed_end();
+        let is_in_sync = self.controller.state(here.partition).is_some_and(|state| {
+            state.isr.contains(&self.brokers[here.broker].node) && state.leader_epoch == here.own.log_epoch
+        });
+        let epoch = replica.endorsed_epoch().unwrap_or(replica.last_epoch());
+        if !is_in_sync || replica.log_end() != end || epoch == LeaderEpoch::NONE || self.is_loss_pending(here.partition)
+        {
+            return Ok(());
+        }
+        match ledger.lineage.rival(epoch.max(ledger.since), end) {
+            None => Ok(()),
+            Some(rival) => Err(Broken {
+                invariant: Invariant::LeaderCompleteness,
+                what: format!(
+                    "the committed log ends at {end} in epoch {epoch}, so a stale log of epoch {rival} would beat it"
+                ),
+            }),
         }
     }
 
