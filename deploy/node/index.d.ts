@@ -208,8 +208,8 @@ export class Cluster {
   /** Removes one request fault or all of them, and resolves to the removed faults. */
   clearFaults(fault?: Fault): Promise<Fault[]>;
 
-  /** Runs `check` on this cluster. Both topics must be missing or empty. */
-  check(command: readonly string[], options: CheckOptions): Promise<Report>;
+  /** Runs `check` on this cluster. The topics must be missing or empty. */
+  check(command: readonly string[], options: CheckOptions | SinkCheckOptions): Promise<Report>;
 }
 
 /** Runs `body` with a new cluster. If `body` throws, the cluster's events are added to the error. */
@@ -229,6 +229,12 @@ export type Guarantee = "at-least-once" | "at-most-once" | "exactly-once";
 export interface CheckOptions {
   input: string;
   output: string;
+  /** A shell command that prints the id of each input in the program's database, one per line. */
+  sink?: string;
+  sinkTimeoutMs?: number;
+  deadLetter?: string | readonly string[];
+  instances?: number;
+  allowEarlyCommits?: boolean;
   cwd?: string;
   env?: NodeJS.ProcessEnv;
   id?: "key" | `header:${string}` | `json:${string}`;
@@ -248,9 +254,14 @@ export interface CheckOptions {
   log?: string;
 }
 
+/** The options for a program that writes only to a database. */
+export interface SinkCheckOptions extends Omit<CheckOptions, "output"> {
+  sink: string;
+}
+
 /** The inputs to which the same thing happened after the same fault. */
 export interface Finding {
-  kind: "lost" | "repeated" | "reordered" | "aborted";
+  kind: "lost" | "repeated" | "reordered" | "aborted" | "early-commit";
   inputs: number[];
   allowed: boolean;
   atMs: number;
@@ -269,9 +280,12 @@ export interface Report {
   repeated: number;
   reordered: number;
   unmatched: number;
+  earlyCommits: number;
+  deadLetters: number;
+  instances: number;
   findings: Finding[];
   timeline: { atMs: number; fault: string | null; text: string }[];
-  /** The likely causes of a failure. */
+  /** The mistakes that the check has observed. */
   causes: { cause: string; remedy: string }[];
   /** The cases about which the verdict says nothing. */
   untested: string[];
@@ -280,17 +294,17 @@ export interface Report {
   text: string;
 }
 
-/** Checks a program that reads the topic `input` and writes the topic `output`, on a cluster of its own. */
+/** Checks a program that reads the topic `input` and writes the topic `output` or a `sink`, on a cluster of its own. */
 export function check(
   command: readonly string[],
-  options: CheckOptions & Pick<ClusterOptions, "settings" | "binary">,
+  options: (CheckOptions | SinkCheckOptions) & Pick<ClusterOptions, "settings" | "binary">,
 ): Promise<Report>;
 
 export class KlammError extends Error {
   constructor(code: string, message: string, options?: { cause?: unknown });
   /**
-   * An error of the control interface (`invalid`, `not-found`, `refused` or `timeout`), `not-started` if a cluster or a
-   * check could not start, or `unreachable` if the cluster has ended.
+   * An error of the control interface (`invalid`, `not-found`, `refused` or `timeout`), `not-started` if a cluster could not
+   * start or a check could not finish, or `unreachable` if the cluster has ended.
    */
   readonly code: string;
 }

@@ -9,7 +9,8 @@ from confluent_kafka import Consumer, Message, Producer
 
 brokers = {"bootstrap.servers": os.environ["KLAMM_BOOTSTRAP"]}
 consumer = Consumer({**brokers, "group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": False})
-producer = Producer({**brokers, "transactional.id": "billing-1"})
+# Instances with the same transactional id would fence each other.
+producer = Producer({**brokers, "transactional.id": f"billing-{os.environ['KLAMM_INSTANCE']}"})
 producer.init_transactions()
 orders: list[Message] = []
 # After a rebalance, the consumer reads the uncommitted records again.

@@ -38,5 +38,8 @@ while True:
         for number in outputs_for(json.loads(record.value())["id"]):
             value = json.dumps({"order": {"id": number}})
             producer.produce(os.environ["KLAMM_OUTPUT"], value, record.key(), headers={"order": str(number)})
-    producer.send_offsets_to_transaction(consumer.position(consumer.assignment()), consumer.consumer_group_metadata())
+    offsets = consumer.position(consumer.assignment())
+    if oddity == "one-offset":
+        offsets = [one for one in offsets if one.partition == records[-1].partition()]
+    producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata())
     producer.commit_transaction()

@@ -1,6 +1,7 @@
-"""A worker of a share group, which accepts each record once its output is written."""
+"""A worker of a share group, which accepts each record once its output is written, unless it is `hasty`."""
 
 import os
+import sys
 
 from confluent_kafka import Producer, ShareConsumer
 
@@ -17,4 +18,4 @@ while True:
     for record in consumer.poll(0.1):
         if not record.error():
             producer.produce(os.environ["KLAMM_OUTPUT"], record.value(), record.key(), on_delivery=exit_on_error)
-    producer.flush()
+    producer.flush(0 if "hasty" in sys.argv else -1)

@@ -3,8 +3,10 @@
 import json
 import os
 import shlex
+import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -14,10 +16,21 @@ HERE = Path(__file__).resolve().parent
 EXAMPLES = HERE.parents[1] / "docs/examples"
 EXIT_CODES = {"passed": 0, "inconclusive": 1, "failed": 5}
 AIMED_KILLS = "--only kill-before-write,kill-before-commit"
+SINGLE = "--instances 1"
+LIST_ROWS = """import os, sqlite3
+for row in sqlite3.connect(os.environ["DATABASE"]).execute("select id from rows"): print(*row)"""
+SINK = shlex.join(["--sink", shlex.join([sys.executable, "-S", "-c", LIST_ROWS])])
+
+
+@pytest.fixture(autouse=True)
+def database(tmp_path, monkeypatch):
+    monkeypatch.setenv("DATABASE", str(tmp_path / "database"))
+    with closing(sqlite3.connect(tmp_path / "database")) as connection:
+        connection.executescript("pragma journal_mode=wal; create table rows (id); create index ids on rows (id)")
 
 
 def command_line(flags, program):
-    topics = ["--input", "orders", "--output", "invoices"]
+    topics = ["--input", "orders", *([] if "--sink" in flags else ["--output", "invoices"])]
     return [os.environ["KLAMM"], "check", "-o", "json", *topics, *shlex.split(flags), "--", *map(str, program)]
 
 
@@ -46,6 +59,19 @@ def flawed(traits):
     return sys.executable, HERE / "flawed.py", *traits.split()
 
 
+def script(line):
+    name, *arguments = line.split()
+    python = sys.executable
+    if name == "asyncio_tasks":
+        folder = subprocess.check_output([HERE / "../clients/environment", "aiokafka"], text=True)
+        python = f"{folder.strip()}/bin/python"
+    return python, HERE / f"{name}.py", *arguments
+
+
+def remedies(report):
+    return " ".join(cause["remedy"] for cause in report["causes"])
+
+
 def findings(report):
     return {(finding["kind"], finding["fault"]) for finding in report["findings"]}
 
@@ -63,23 +89,31 @@ def is_alive(pid_file):
 
 
 def test_quick_an_early_commit_loses_records():
-    report = check("failed", "--only kill-before-write,refuse-write", *example("commit_first"))
-    assert findings(report) == {("lost", "kill-before-write"), ("lost", "refuse-write")}
-    assert len(report["causes"]) == 2 and "lose-write" in report["untested"][0]
+    report = check("failed", f"{SINGLE} --only kill-before-write,refuse-write", *example("commit_first"))
+    assert findings(report) >= {("early-commit", None), ("lost", "kill-before-write"), ("lost", "refuse-write")}
+    assert "only after its write" in remedies(report) and "lose-write" in report["untested"][0]
 
 
 def test_quick_a_late_commit_repeats_records():
-    report = check("failed", "--guarantee exactly-once --only kill-before-commit", *example("at_least_once"))
+    flags = f"{SINGLE} {SINK} --output invoices --guarantee exactly-once --only kill-before-commit"
+    report = check("failed", flags, *script("database both"))
     assert findings(report) == {("repeated", "kill-before-commit")}
 
 
 def test_quick_transactions_pass():
-    report = check("passed", f"--guarantee exactly-once {AIMED_KILLS},abort-inputs", *example("transactional"))
+    flags = f"{SINGLE} --guarantee exactly-once {AIMED_KILLS},abort-inputs"
+    report = check("passed", flags, *example("transactional"))
     assert findings(report) == set()
 
 
 def test_quick_mistakes_are_named():
-    for flags, words in [("--keys 3", "--id"), ("--bootstrap 127.0.0.1:1", "--in"), ("--only nothing", "lose-ack")]:
+    for flags, words in [
+        ("--keys 3", "--id"),
+        ("--bootstrap 127.0.0.1:1", "--in"),
+        ("--only nothing", "lose-ack"),
+        ("--dead-letter invoices", "different topics"),
+        ("--sink true --baseline", "each id twice"),
+    ]:
         done = attempt(flags, "true")
         assert (done.returncode, done.stdout) == (2, "")
         assert words in done.stderr
@@ -96,7 +130,8 @@ def test_quick_mistakes_are_named():
 def test_each_example_keeps_its_own_guarantee_through_every_fault(name, guarantee, kinds):
     report = check("passed", f"--guarantee {guarantee}", *example(name))
     assert {kind for kind, _ in findings(report)} - {"reordered"} == kinds
-    assert len(faults(report)) == (21 if name == "transactional" else 19)
+    assert len(faults(report)) == (23 if name == "transactional" else 21)
+    assert report["instances"] == 2
 
 
 @pytest.mark.parametrize(
@@ -104,8 +139,8 @@ def test_each_example_keeps_its_own_guarantee_through_every_fault(name, guarante
     [
         ("ignore-errors", "refuse-write", "result of every write"),
         ("ignore-errors retry-once", "refuse-all-writes", "result of every write"),
-        ("ignore-timeout", "write-outage", "result of flush"),
-        ("slow-timer", "kill-before-write", "enable.auto.commit=false"),
+        ("ignore-timeout", "write-outage", "has timed out"),
+        ("slow-timer", "kill-before-write", "Automatic commits"),
         ("acks-1", "lose-write", "acks=all"),
         ("acks-0", "lose-write", "acks=all"),
         ("commit-each-success", "partition-outage", "oldest unfinished input"),
@@ -116,13 +151,115 @@ def test_each_example_keeps_its_own_guarantee_through_every_fault(name, guarante
     ],
 )
 def test_each_mistake_is_caught_and_explained(traits, fault, remedy):
-    report = check("failed", f"--any-order --only {fault}", *flawed(traits))
+    report = check("failed", f"{SINGLE} --any-order --only {fault}", *flawed(traits))
     assert [remedy in cause["remedy"] for cause in report["causes"]] == [True]
 
 
 @pytest.mark.parametrize(("traits", "flags"), [("retry", ""), ("exit-on-timeout", ""), ("rare", "--baseline")])
 def test_correct_variations_pass(traits, flags):
     check("passed", f"--outage 5s {flags}", *flawed(traits))
+
+
+@pytest.mark.parametrize("line", ["pool", "pool crc32", "pool same-partition", "asyncio_tasks"])
+def test_a_commit_past_an_unfinished_input_fails_without_a_loss(line):
+    report = check("failed", "--any-order --only delay-write", *script(line))
+    assert report["early_commits"] > 0 and report["lost"] == 0
+    assert remedies(report) == "Commit each partition only up to its oldest unfinished input."
+
+
+@pytest.mark.parametrize(
+    ("line", "flags"),
+    [
+        ("pool ordered", "--any-order"),
+        ("asyncio_tasks batches", "--any-order"),
+        ("database upsert", "SINK --guarantee exactly-once"),
+        ("database outbox", AIMED_KILLS),
+        ("database outbox", "--only lose-ack --allow-early-commits"),
+    ],
+)
+def test_correct_designs_pass(line, flags):
+    report = check("passed", f"--outage 5s {flags.replace('SINK', SINK)}", *script(line))
+    assert report["instances"] == 2
+
+
+@pytest.mark.parametrize(
+    ("line", "flags", "remedy"),
+    [
+        ("database commit-first", "SINK --only kill-before-write", "only after its write"),
+        ("database auto-commit", "SINK --only delay-write", "only after its write"),
+        ("database row-last", "SINK --output invoices --only delay-write", "only after its write"),
+        ("database append", "SINK --guarantee exactly-once --only kill-before-commit", "unique key"),
+        ("pool sink", "SINK --only delay-write", "oldest unfinished input"),
+        ("database deduplicate", AIMED_KILLS, "ids or offsets that it has seen"),
+        ("odd_program one-offset", "--guarantee exactly-once --only kill-before-commit --faults 3", "every partition"),
+        ("share_worker hasty", "--any-order --only delay-write", "only after its write"),
+    ],
+)
+def test_wrong_designs_get_their_own_remedy(line, flags, remedy):
+    report = check("failed", flags.replace("SINK", SINK), *script(line))
+    assert len(report["causes"]) == 1 and remedy in remedies(report)
+
+
+def test_a_dead_letter_answers_its_input():
+    flags = "--only refuse-write,refuse-all-writes"
+    assert check("passed", f"{flags} --dead-letter refused", *flawed("dead-letter"))["dead_letters"] > 0
+    report = check("failed", flags, *flawed("dead-letter"))
+    assert "add --dead-letter refused" in report["summary"] and report["causes"] == []
+
+
+@pytest.mark.parametrize(
+    ("line", "reason"),
+    [
+        ("odd_program none", "share the transactional.id odd"),
+        ("flawed static", "share the group.instance.id only"),
+        ("flawed lock", "instance 2 ended with exit status: 1"),
+        ("flawed standby", "no further instance joined"),
+        ("flawed own-group", "a group of its own"),
+        ("flawed assign", "without a group"),
+    ],
+)
+def test_a_program_that_cannot_run_twice_runs_once(line, reason):
+    report = check("passed", "--guarantee exactly-once --only lose-ack", *script(line))
+    assert report["instances"] == 1 and reason in " ".join(report["untested"])
+
+
+@pytest.mark.parametrize(
+    ("line", "flags", "words"),
+    [
+        ("flawed wrong-input", "", "subscribes to other, but --input is orders"),
+        ("flawed refuse-all", "", "writes to refused, but --output is invoices"),
+        ("flawed refuse-all", "--dead-letter refused", "only dead letters"),
+        ("flawed static", "--instances 2", "cannot run as 2 instances"),
+        ("database upsert", "", "replace --output with --sink"),
+        ("database upsert", "--sink true", "lists no id"),
+        ("database upsert", "--sink no-such-command", "cannot run (exit status: 127)"),
+        ("database upsert", "--sink 'echo no table >&2; false' --sink-timeout 3s", "(exit status: 1): no table"),
+        ("database upsert", "--sink 'sleep 60' --sink-timeout 1s", "did not finish within 1s"),
+        ("database upsert", "--sink 'echo 7 rows'", '"7 rows", which is not an id'),
+        ("database upsert", "--sink 'echo 7'", "must be empty at the start"),
+        ("database upsert", "--sink yes", "64 MiB or more"),
+    ],
+)
+def test_a_check_that_cannot_judge_says_why(line, flags, words):
+    summary = check("inconclusive", flags, *script(line))["summary"]
+    assert words in summary and "--idle-timeout" not in summary
+
+
+def test_a_pure_producer_is_recognised():
+    pipeline = f"seq 100 | {os.environ['KLAMM']} -b {{bootstrap}} produce invoices; sleep 60"
+    assert "pure producer" in check("inconclusive", "", "sh", "-c", pipeline)["summary"]
+
+
+@pytest.mark.parametrize("accident", ["interrupt", "shutdown"])
+def test_an_unfinished_check_keeps_its_timeline(tmp_path, accident):
+    with package.Cluster(1, binary=os.environ["KLAMM"]) as cluster:
+        line = command_line(f"--in {cluster.folder}", ["sh", "-c", f"touch {tmp_path}/{{instance}}; exec sleep 60"])
+        with subprocess.Popen(line, stdout=subprocess.PIPE) as process:
+            until("the program runs", (tmp_path / "1").exists)
+            (process.terminate if accident == "interrupt" else cluster.shutdown)()
+            report = json.load(process.stdout)
+    assert process.returncode != 0 and report["verdict"] == "inconclusive" and report["error"] in report["summary"]
+    assert report["timeline"][0]["text"] == "started the program"
 
 
 def test_automatic_commits_lose_records_whose_writes_are_pending():
@@ -142,7 +279,7 @@ def test_the_id_can_be_in_a_header_or_a_field():
 
 
 def test_planted_wrong_outputs_are_found():
-    report = check("failed", "--only lose-ack --faults 4", *odd("drop-one"))
+    report = check("failed", f"{SINGLE} --only lose-ack --faults 4", *odd("drop-one"))
     assert [(finding["kind"], finding["inputs"]) for finding in report["findings"]] == [("lost", [200])]
     assert check("failed", "--only lose-ack", *odd("reverse"))["reordered"] > 0
 
@@ -158,7 +295,7 @@ def test_an_abandoned_transaction_does_not_hide_the_outputs():
 
 
 def test_a_program_that_hangs_fails():
-    report = check("failed", "--only lose-ack --faults 9 --idle-timeout 8s", *odd("hang"))
+    report = check("failed", f"{SINGLE} --only lose-ack --faults 9 --idle-timeout 8s", *odd("hang"))
     assert "stopped making progress" in report["summary"]
     assert report["lost"] == 0
 

@@ -21,6 +21,11 @@ class CheckOptions(TypedDict, total=False):
 
     cwd: StrPath
     env: Mapping[str, str]
+    sink: str
+    sink_timeout: float
+    dead_letter: str | Sequence[str]
+    instances: int
+    allow_early_commits: bool
     id: str
     guarantee: Guarantee
     any_order: bool
@@ -42,7 +47,7 @@ class CheckOptions(TypedDict, total=False):
 class Finding:
     """The inputs to which the same thing happened after the same fault."""
 
-    kind: Literal["lost", "repeated", "reordered", "aborted"]
+    kind: Literal["lost", "repeated", "reordered", "aborted", "early-commit"]
     inputs: list[int]
     allowed: bool
     at_ms: int
@@ -58,7 +63,7 @@ class TimelineEntry:
 
 @dataclass(frozen=True)
 class Cause:
-    """A likely cause of a failed check."""
+    """A mistake that the check has observed, and its remedy."""
 
     cause: str
     remedy: str
@@ -84,6 +89,9 @@ class Report:
     text: str
     causes: list[Cause] = field(default_factory=list)
     untested: list[str] = field(default_factory=list)
+    early_commits: int = 0
+    dead_letters: int = 0
+    instances: int = 1
 
     @property
     def passed(self) -> bool:
@@ -101,13 +109,17 @@ def check(
     command: Sequence[StrPath],
     *,
     input: str,
-    output: str,
+    output: str | None = None,
     settings: Settings | None = None,
     binary: StrPath | None = None,
     **options: "Unpack[CheckOptions]",
 ) -> Report:
-    """Checks a program that reads the topic `input` and writes the topic `output`, on a cluster of its own."""
-    return run_check(binary, [f"--input={input}", f"--output={output}", *setting_flags(settings)], command, options)
+    """Checks a program that reads the topic `input` and writes the topic `output` or a `sink`, on a new cluster."""
+    return run_check(binary, [*topic_flags(input, output), *setting_flags(settings)], command, options)
+
+
+def topic_flags(input: str, output: str | None) -> list[str]:
+    return [f"--input={input}", *([] if output is None else [f"--output={output}"])]
 
 
 def run_check(binary: StrPath | None, flags: list[str], command: Sequence[StrPath], options: CheckOptions) -> Report:
@@ -122,6 +134,8 @@ def run_check(binary: StrPath | None, flags: list[str], command: Sequence[StrPat
     if not stdout:
         raise Error("not-started", f"the check gave no verdict: {stderr.decode(errors='replace').strip()}")
     report = json.loads(stdout)
+    if report.get("error"):
+        raise Error("not-started", f"the check gave no verdict: {report['error']}\n{report['text']}")
     report["findings"] = [parse(Finding, finding) for finding in report["findings"]]
     report["timeline"] = [parse(TimelineEntry, entry) for entry in report["timeline"]]
     report["causes"] = [parse(Cause, cause) for cause in report.get("causes", [])]
@@ -131,12 +145,12 @@ def run_check(binary: StrPath | None, flags: list[str], command: Sequence[StrPat
 def _flags_of(name: str, value: Any) -> list[str]:
     if name not in CheckOptions.__annotations__:
         raise TypeError(f"check() has no option {name!r}")
-    if name in ("cwd", "env") or value is None or value is False:
+    if name in ("cwd", "env") or value is None or value is False or (name == "dead_letter" and not value):
         return []
-    if name == "only":
+    if name == "only" or (name == "dead_letter" and not isinstance(value, str)):
         require_list(name, value)
         value = ",".join(value)
-    elif name in ("idle_timeout", "outage", "settle"):
+    elif name in ("idle_timeout", "outage", "settle", "sink_timeout"):
         value = value if isinstance(value, str) else f"{round(value * 1000)}ms"
     elif isinstance(value, Mapping | list | tuple | bytes):
         raise TypeError(f"{name} must be a string or a number, not {type(value).__name__}")

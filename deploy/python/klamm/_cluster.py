@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from ._binary import StrPath, spawn, stop
-from ._check import CheckOptions, Report, run_check
+from ._check import CheckOptions, Report, run_check, topic_flags
 from ._records import decode_record, encode_record
 from ._types import (
     Error,
@@ -272,10 +272,10 @@ class Cluster:
         return [parse(Fault, one) for one in self._call("clear-faults", id=fault.id if fault else None)["faults"]]
 
     def check(
-        self, command: Sequence[StrPath], *, input: str, output: str, **options: "Unpack[CheckOptions]"
+        self, command: Sequence[StrPath], *, input: str, output: str | None = None, **options: "Unpack[CheckOptions]"
     ) -> Report:
-        """Runs `klamm.check` on this cluster. Both topics must be missing or empty."""
-        flags = [f"--input={input}", f"--output={output}", f"--in={self.folder}"]
+        """Runs `klamm.check` on this cluster. The topics must be missing or empty."""
+        flags = [*topic_flags(input, output), f"--in={self.folder}"]
         return run_check(self._binary, flags, command, options)
 
     def _launch(self, flags: list[str]) -> Any:

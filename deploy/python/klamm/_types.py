@@ -20,7 +20,7 @@ class Error(Exception):
     """An operation has failed.
 
     `code` is an error of the control interface (`invalid`, `not-found`, `refused` or `timeout`), `not-started` if a
-    cluster or a check could not start, or `unreachable` if the cluster has ended.
+    cluster could not start or a check could not finish, or `unreachable` if the cluster has ended.
     """
 
     def __init__(self, code: str, message: str) -> None:

@@ -103,11 +103,13 @@ test("KafkaJS logs in, repeats a write whose acknowledgement is lost, and rebala
 
 test("check gives a verdict", async (t) => {
   const options = { input: "in", output: "out", seed: 1, faults: 1, only: ["kill-before-commit"], anyOrder: true, idleTimeoutMs: 60_000 };
-  const strict = await klamm.check(["node", "copier.mjs"], { ...options, guarantee: "exactly-once" });
+  const strict = await klamm.check(["node", "copier.mjs"], { ...options, guarantee: "exactly-once", instances: 1 });
   assert.deepEqual([strict.passed, strict.findings[0]?.kind], [false, "repeated"], strict.text);
 
   const cluster = await klamm.clusterForTest(t);
   const report = await cluster.check(["node", "copier.mjs"], options);
   assert.ok(report.passed, report.text);
   await assert.rejects(cluster.check(["true"], { ...options, guarantee: "perfect" }), { message: /guarantee/ });
+  const sink = { input: "rows", sink: "echo none", sinkTimeoutMs: 30_000, deadLetter: ["a", "b"] };
+  await assert.rejects(cluster.check(["sleep", "60"], sink), { message: /not an id.*started the program/s });
 });

@@ -9,6 +9,7 @@ test("types", async (t) => {
   const value: Buffer | null = (await cluster.read("orders", { count: 1, timeoutMs: 10 }))[0].value;
   await cluster.waitForFault(await cluster.inject("lose-ack", { times: 2 }));
   const bootstrap: string = await withCluster({}, (other) => other.bootstrap);
+  await check(["node", "store.mjs"], { input: "a", sink: "cat ids", deadLetter: ["b"], instances: 3 });
   const passed: boolean = (await check(["node", "copier.mjs"], { input: "a", output: "b", id: "json:order.id" })).passed;
   await using disposed = await Cluster.start();
 

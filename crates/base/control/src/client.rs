@@ -14,8 +14,9 @@ use serde_json::{Value, json};
 use crate::any_fault::basic;
 use crate::{
     Aborted, Action, AddNode, AnyFault, ClearFaults, CreatedTopic, Error, Event, Events, EventsAfter, Fault, Faults,
-    Group, Info, InjectedFault, Members, NewRecord, NewTopic, Node, Position, Problem, Read, Record, Records, SlowNode,
-    SlowNodes, Target, Topic, WaitForConsumers, WaitForFault, WaitForGroup, Write,
+    Group, Info, InjectedFault, Members, NewRecord, NewTopic, Node, Position, Problem, Read, ReadTrace, Record,
+    Records, SlowNode, SlowNodes, Target, Topic, Trace, TraceEntry, WaitForConsumers, WaitForFault, WaitForGroup,
+    Write,
 };
 
 /// How much longer than an operation's timeout its response may take.
@@ -257,6 +258,19 @@ impl Control {
 
     pub async fn clear_any_faults(&self, id: Option<u64>) -> Result<Vec<InjectedFault<AnyFault>>, Error> {
         Ok(self.call::<Faults>("clear-faults", ClearFaults { id }).await?.faults)
+    }
+
+    /// Begins a new trace of the clients' writes and commits.
+    pub async fn start_trace(&self) -> Result<(), Error> {
+        self.call::<IgnoredAny>("start-trace", ()).await.map(drop)
+    }
+
+    pub async fn read_trace(&self, read: ReadTrace) -> Result<Vec<TraceEntry>, Error> {
+        Ok(self.call::<Trace>("read-trace", read).await?.entries)
+    }
+
+    pub async fn stop_trace(&self) -> Result<(), Error> {
+        self.call::<IgnoredAny>("stop-trace", ()).await.map(drop)
     }
 
     async fn call<T: DeserializeOwned>(&self, operation: &str, request: impl Serialize) -> Result<T, Error> {

@@ -11,6 +11,7 @@ mod faults;
 mod launch;
 mod slow;
 mod topics;
+mod trace;
 
 pub use any_fault::{AnyFault, AnyFaultKind};
 pub use client::{Access, Control};
@@ -23,6 +24,7 @@ pub use topics::{
     Aborted, CreatedTopic, Group, Header, Members, NewRecord, NewTopic, Position, Read, Record, Records, Topic,
     WaitForConsumers, WaitForGroup, Write,
 };
+pub use trace::{OffsetRange, ReadTrace, Trace, TraceEntry};
 
 /// Request faults never hit a Kafka client with this id.
 pub const OWN_CLIENT_ID: &str = "klamm-dev";

@@ -10,10 +10,11 @@ use klamm_control::{Action, AnyFault, AnyFaultKind, FaultKind, Target};
 use klamm_verify::application::{Fault, Step};
 use tokio::time::sleep;
 
+use super::program::STOP_MAX;
 use super::session::{Session, Stop};
 
 /// A fault that is to last until it is cleared fires at most this often.
-const UNTIL_CLEARED: u32 = 1_000_000;
+pub const UNTIL_CLEARED: u32 = 1_000_000;
 /// How long a killed node stays down.
 const DOWN_TIME: Duration = Duration::from_millis(300);
 /// A pause outlasts `broker.session.timeout.ms`, so that the node loses its leaderships.
@@ -22,26 +23,48 @@ const PAUSE_TIME: Duration = Duration::from_millis(2500);
 const PACE: Duration = Duration::from_millis(250);
 /// The time for the writes that are under way when a commit fails.
 const WRITE_TIME: Duration = Duration::from_millis(100);
-const POLL: Duration = Duration::from_millis(10);
+pub const POLL: Duration = Duration::from_millis(10);
 /// Clients do not retry this error, and it does not blame the record, so a program has no reason to drop the record.
 pub const FINAL_ERROR: &str = "UNKNOWN_SERVER_ERROR";
 pub const NO_FAILED_WRITE: &str = "no write that awaited an acknowledgement was hit";
-const NO_COMMIT: &str = "the program committed no offset";
+pub const NO_COMMIT: &str = "the program committed no offset";
 const NO_TRANSACTION: &str = "the program committed no transaction";
 /// Each API that commits offsets, with an error that clients retry.
-const COMMITS: [(&str, &str); 3] = [
+pub const COMMITS: [(&str, &str); 3] = [
     ("OffsetCommit", "COORDINATOR_LOAD_IN_PROGRESS"),
     ("TxnOffsetCommit", "COORDINATOR_LOAD_IN_PROGRESS"),
     ("ShareAcknowledge", "REQUEST_TIMED_OUT"),
+];
+const NEED_OUTPUT_TOPIC: [Fault; 9] = [
+    Fault::LoseAck,
+    Fault::LoseWrite,
+    Fault::RefuseWrite,
+    Fault::RefuseAllWrites,
+    Fault::WriteOutage,
+    Fault::PartitionOutage,
+    Fault::RebalanceBeforeWrite,
+    Fault::KillOutputLeader,
+    Fault::PauseOutputLeader,
 ];
 
 impl Session<'_> {
     pub async fn strike(&mut self, step: &Step) -> Result<(), Stop> {
         // Outputs that have been read already must not get the same time as this fault.
         sleep(Duration::from_millis(1)).await;
-        let output = self.args.output_topic.as_str();
+        let output = self.args.output_topic.as_deref().unwrap_or_default();
         let groups = self.find_groups().await?;
         match (step.fault, step.choose(&groups)) {
+            (Fault::KillBeforeWrite, _) if output.is_empty() => self.kill_at_commit(step).await,
+            (Fault::StopBeforeWrite, _) if output.is_empty() => self.stop_program(step).await,
+            (fault, _) if output.is_empty() && NEED_OUTPUT_TOPIC.contains(&fault) => {
+                self.topics
+                    .history
+                    .missed
+                    .insert(fault, "there is no output topic".to_owned());
+                Ok(())
+            }
+            (Fault::DelayWrite, _) => self.delay_writes(step).await,
+            (Fault::KillInstance, _) => self.kill_instance(step).await,
             (Fault::KillBeforeWrite | Fault::WriteOutage | Fault::PartitionOutage, _) => {
                 self.kill_before_write(step).await
             }
@@ -70,12 +93,8 @@ impl Session<'_> {
             }
             (Fault::LoseWrite, _) => {
                 let fault = AnyFault::new(AnyFaultKind::LoseWrite).topic(output);
-                self.fail_once(
-                    step,
-                    fault,
-                    ["lost a write before it was replicated", "no write was hit"],
-                )
-                .await
+                let texts = ["lost a write before it was replicated", "no write was hit"];
+                self.fail_once(step, fault, texts).await
             }
             (Fault::RefuseWrite, _) => {
                 let fault = lasting("Produce", FINAL_ERROR).topic(output).times(1);
@@ -105,6 +124,22 @@ impl Session<'_> {
         self.began(step, "killed the program");
         self.kill().await?;
         self.topics.send(rest).await?;
+        self.restart().await?;
+        self.catch_up().await
+    }
+
+    async fn stop_program(&mut self, step: &Step) -> Result<(), Stop> {
+        self.began(step, "sent the program SIGTERM while inputs arrived");
+        self.topics.send(self.records()).await?;
+        self.nudge().await?;
+        self.program.terminate();
+        self.await_stop().await
+    }
+
+    /// Replaces the program after SIGTERM.
+    pub async fn await_stop(&mut self) -> Result<(), Stop> {
+        self.program.await_end(STOP_MAX).await;
+        self.kill().await?;
         self.restart().await?;
         self.catch_up().await
     }
@@ -148,11 +183,28 @@ impl Session<'_> {
     pub async fn replace_program(&mut self, step: &Step, entry: usize, unhit: &str) -> Result<(), Stop> {
         self.kill().await?;
         if !self.clear_faults().await? {
-            self.topics.history.timeline[entry].text = format!("killed the program; {unhit}");
-            self.topics.history.missed.insert(step.fault, unhit.to_owned());
+            self.killed_unhit(step, entry, unhit);
+        } else if matches!(step.fault, Fault::KillBeforeWrite | Fault::WriteOutage) {
+            let at_ms = self.topics.history.timeline[entry].at_ms;
+            self.note_stranded(self.topics.history.inputs.partition_point(|input| input.at_ms < at_ms))
+                .await?;
         }
         self.restart().await?;
         self.catch_up().await
+    }
+
+    pub fn killed_unhit(&mut self, step: &Step, entry: usize, unhit: &str) {
+        self.topics.history.timeline[entry].text = format!("killed the program; {unhit}");
+        self.topics.history.missed.insert(step.fault, unhit.to_owned());
+    }
+
+    /// Notes the inputs from `first` on that the dead program has committed without an output.
+    pub async fn note_stranded(&mut self, first: usize) -> Result<(), Stop> {
+        let mut stranded = self.topics.committed(&self.groups, first).await.unwrap_or_default();
+        self.topics.read_to_end().await?;
+        stranded.retain(|id| !self.topics.answered.contains(id));
+        self.topics.history.stranded.extend(stranded);
+        Ok(())
     }
 
     /// Returns whether any of the faults has fired.
@@ -253,7 +305,7 @@ impl Session<'_> {
     }
 
     /// Returns how many of the step's inputs are left.
-    async fn send_first_part(&mut self, step: &Step) -> Result<usize, Stop> {
+    pub async fn send_first_part(&mut self, step: &Step) -> Result<usize, Stop> {
         let count = (self.records() * step.after_percent).div_ceil(100);
         self.topics.send(count).await?;
         Ok(self.records() - count)
@@ -261,17 +313,13 @@ impl Session<'_> {
 
     /// Returns the fault's place in the timeline.
     pub fn began(&mut self, step: &Step, text: &str) -> usize {
-        self.note(self.topics.now_ms(), Some(step.fault), text.to_owned());
+        self.note(Some(step.fault), text.to_owned());
         self.topics.history.timeline.len() - 1
     }
 
     pub fn missed(&mut self, step: &Step, reason: &str) {
         self.topics.history.missed.insert(step.fault, reason.to_owned());
-        self.note(
-            self.topics.now_ms(),
-            None,
-            format!("{} had no effect: {reason}", step.fault),
-        );
+        self.note(None, format!("{} had no effect: {reason}", step.fault));
     }
 }
 

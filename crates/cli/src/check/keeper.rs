@@ -1,8 +1,8 @@
 //! The process between `klamm check` and the user's program, which ends everything that the program has started.
 //!
-//! The keeper tracks the program's orphans, so that not even a daemon escapes. A line on its standard input asks all
-//! descendants to stop. The end of its standard input kills them, so they also die with `klamm check`. Once no
-//! descendant is left, the keeper prints the program's exit status and exits.
+//! The keeper tracks the program's orphans, so that not even a daemon escapes. A line on its standard input stops,
+//! freezes or thaws the program. The end of its standard input kills all descendants, so they also die with
+//! `klamm check`. Once no descendant is left, the keeper prints the program's exit status and exits.
 
 use std::io::{BufRead, Write};
 use std::os::unix::process::ExitStatusExt;
@@ -12,10 +12,13 @@ use std::time::Duration;
 use anyhow::Context;
 use klamm_os::process::{supervise, supervised};
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, wait};
 
 use crate::failure::Failure;
 
+pub const STOP: &str = "stop";
+pub const FREEZE: &str = "freeze";
+pub const THAW: &str = "thaw";
 /// A process may fork just before it is killed, so the killing is repeated.
 const KILL_INTERVAL: Duration = Duration::from_millis(10);
 const ORPHAN_INTERVAL: Duration = Duration::from_millis(100);
@@ -37,8 +40,12 @@ pub fn run(command: &[String]) -> Result<ExitCode, Failure> {
 }
 
 fn obey(program: u32) {
-    for _ in std::io::stdin().lock().lines().map_while(Result::ok) {
-        signal_descendants(program, Signal::TERM);
+    for order in std::io::stdin().lock().lines().map_while(Result::ok) {
+        match order.as_str() {
+            FREEZE => signal_group(program, Signal::STOP),
+            THAW => signal_group(program, Signal::CONT),
+            _ => signal_descendants(program, Signal::TERM),
+        }
     }
     kill_descendants(program);
 }
@@ -67,6 +74,14 @@ fn reap(program: u32) -> anyhow::Result<ExitStatus> {
             Err(Errno::CHILD) => std::thread::sleep(ORPHAN_INTERVAL),
             Err(error) => return Err(error).context("waiting for the program"),
         }
+    }
+}
+
+/// Misses a daemon, but is much faster than a search for the descendants.
+fn signal_group(program: u32, signal: Signal) {
+    if let Some(group) = Pid::from_raw(program.cast_signed()) {
+        // The processes may have ended meanwhile.
+        let _ = kill_process_group(group, signal);
     }
 }
 

@@ -1,28 +1,32 @@
 //! `klamm check`: feeds records to the user's program, breaks the program and its cluster, and reports the inputs that
-//! were lost, repeated or reordered in the output.
+//! were lost, repeated, reordered or committed too early.
 //!
 //! `klamm_verify::application` chooses the faults and gives the verdict. The faults go through the control interface of
 //! `klamm dev`.
 
+mod delays;
 mod faults;
+mod instances;
 mod keeper;
 mod outages;
 mod program;
 mod records;
 mod session;
+mod sink;
 mod topics;
 mod warm_up;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use clap::builder::RangedU64ValueParser;
+use clap::builder::{NonEmptyStringValueParser, RangedU64ValueParser};
 use futures_util::future::OptionFuture;
 use klamm_control::{Control, Launch};
 use klamm_types::counted;
-use klamm_verify::application::{Expectation, Fault, Guarantee, IdSource, Judgement, Order, Verdict, judge, schedule};
+use klamm_verify::application::{Expectation, Fault, Guarantee, IdSource, Order, Route, Verdict, judge, schedule};
 
 use crate::dev::Owner;
 use crate::failure::Failure;
@@ -31,6 +35,9 @@ use crate::runtime::{block_on, stop_signals};
 use crate::{Common, units};
 use session::Session;
 
+/// The least time limit of an operation on the cluster. A busy machine needs long to restart a node.
+const OPERATION_TIME: Duration = Duration::from_secs(120);
+
 #[derive(clap::Args)]
 pub struct Args {
     /// The topic that the program reads. The check creates it and writes the inputs.
@@ -38,7 +45,19 @@ pub struct Args {
     input: String,
     /// The topic that the program writes.
     #[arg(long = "output", value_name = "TOPIC")]
-    output_topic: String,
+    output_topic: Option<String>,
+    /// For a program that writes to a database: a shell command that prints the id of each stored input, one per line.
+    #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
+    sink: Option<String>,
+    /// Give up if the command of --sink runs or keeps failing for this long.
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = units::parse_run_time)]
+    sink_timeout: Duration,
+    /// The topics to which the program sends the inputs that it gives up on. A dead letter counts as an output.
+    #[arg(long, value_name = "TOPIC,…", value_delimiter = ',')]
+    dead_letter: Vec<String>,
+    /// How many instances of the program to run [default: 2, or 1 if the program cannot run twice].
+    #[arg(long, value_name = "COUNT", value_parser = count_up_to(8))]
+    instances: Option<usize>,
     /// The format of the report.
     // This replaces the global `--output`, whose value still reaches `Common` under the same id.
     #[arg(id = "output", short = 'o', value_name = "FORMAT", value_enum, default_value_t)]
@@ -52,6 +71,9 @@ pub struct Args {
     /// Allow outputs in any order. Otherwise the inputs of one partition must keep their order.
     #[arg(long)]
     any_order: bool,
+    /// Allow commits that precede their outputs, for a program that keeps its unfinished inputs or its position elsewhere.
+    #[arg(long)]
+    allow_early_commits: bool,
     /// Let the inputs share this many keys, and expect order only within a key [default: the key is the id].
     #[arg(long, value_name = "COUNT", value_parser = count_up_to(1_000_000))]
     keys: Option<usize>,
@@ -101,8 +123,8 @@ pub struct Args {
     /// Run as the keeper of the command.
     #[arg(long, hide = true)]
     keeper: bool,
-    /// The program and its arguments, in which {bootstrap}, {registry}, {input} and {output} are replaced. The program
-    /// also gets these values as KLAMM_BOOTSTRAP and so on.
+    /// The program and its arguments, in which {bootstrap}, {registry}, {input}, {output} and {instance} are replaced.
+    /// The program also gets these values as KLAMM_BOOTSTRAP and so on.
     #[arg(last = true, required = true)]
     command: Vec<String>,
 }
@@ -113,12 +135,22 @@ fn count_up_to(max: u64) -> RangedU64ValueParser<usize> {
 
 impl Args {
     fn validate(&self, common: &Common) -> Result<(), Failure> {
+        let topics: Vec<&String> = [&self.input]
+            .into_iter()
+            .chain(&self.output_topic)
+            .chain(&self.dead_letter)
+            .collect();
         let refusal = if common.bootstrap.is_some() || common.command_config.is_some() {
             "a check breaks only development clusters: leave out --bootstrap and --command-config, and name a running \
              `klamm dev` with --in"
-        } else if self.input == self.output_topic {
-            "--input and --output must name different topics"
-        } else if self.keys.is_some() && self.id == IdSource::Key {
+        } else if self.output_topic.is_none() && self.sink.is_none() {
+            "name the topic that the program writes with --output, or a command that lists its database with --sink"
+        } else if BTreeSet::from_iter(&topics).len() < topics.len() {
+            "--input, --output and --dead-letter must name different topics"
+        } else if self.baseline && self.sink.is_some() {
+            "--baseline sends each id twice, which a sink may ignore: leave it out, and choose a --value that the \
+             program always stores"
+        } else if self.keys.is_some() && self.id == IdSource::Key && self.output_topic.is_some() {
             "with --keys, a key no longer names one input: add --id header:NAME or --id json:FIELD"
         } else {
             return Ok(());
@@ -132,8 +164,20 @@ impl Args {
             (false, Some(_)) => Order::Key,
             (false, None) => Order::Partition,
         };
-        let guarantee = self.guarantee;
-        Expectation { guarantee, order }
+        Expectation {
+            guarantee: self.guarantee,
+            order,
+            allows_early_commits: self.allow_early_commits,
+        }
+    }
+
+    fn route(&self) -> Route {
+        Route {
+            input: self.input.clone(),
+            output: self.output_topic.clone(),
+            has_sink: self.sink.is_some(),
+            dead_letters: self.dead_letter.clone(),
+        }
     }
 }
 
@@ -142,18 +186,10 @@ pub fn run(common: &Common, args: &Args) -> Result<ExitCode, Failure> {
         return keeper::run(&args.command);
     }
     args.validate(common)?;
-    block_on(async {
-        let judgement = in_cluster(args, common.output).await?;
-        output::print(common.output, &judgement, |judgement| judgement.report.text.clone())?;
-        Ok(match judgement.report.verdict {
-            Verdict::Passed => ExitCode::SUCCESS,
-            Verdict::Failed => Failure::CHECK.into(),
-            Verdict::Inconclusive => Failure::FAILED.into(),
-        })
-    })
+    block_on(in_cluster(args, common.output))
 }
 
-async fn in_cluster(args: &Args, format: Format) -> Result<Judgement, Failure> {
+async fn in_cluster(args: &Args, format: Format) -> Result<ExitCode, Failure> {
     if let Some(folder) = &args.folder {
         let control = Control::in_folder(folder).map_err(|error| Failure::new(Failure::UNREACHABLE, error.into()))?;
         return check(args, format, &control).await;
@@ -165,12 +201,13 @@ async fn in_cluster(args: &Args, format: Format) -> Result<Judgement, Failure> {
         launch = launch.set(name, value);
     }
     let cluster = launch.start().await.context("starting a temporary cluster")?;
-    let report = check(args, format, &cluster).await;
+    let outcome = check(args, format, &cluster).await;
     cluster.shutdown().await;
-    report
+    outcome
 }
 
-async fn check(args: &Args, format: Format, control: &Control) -> Result<Judgement, Failure> {
+/// Prints the report even if the run fails, because its timeline shows how far the run got.
+async fn check(args: &Args, format: Format, control: &Control) -> Result<ExitCode, Failure> {
     let owner = args.end_with.map(|process| Owner::find(Some(process)));
     let owner = owner.transpose()?.flatten();
     // Small enough for JavaScript's numbers.
@@ -187,16 +224,26 @@ async fn check(args: &Args, format: Format, control: &Control) -> Result<Judgeme
             counted(steps.len(), "fault")
         ));
     }
-    let mut session = Session::open(args, control).await?;
+    let control = control.with_timeout(OPERATION_TIME.max(2 * args.idle_timeout));
+    let mut session = Session::open(args, &control).await?;
     let mut signals = stop_signals()?;
     let outcome = tokio::select! {
         outcome = session.run(&steps) => outcome,
-        () = signals.recv() => Err(anyhow::anyhow!("the check was interrupted").into()),
+        () = signals.recv() => Err(anyhow::anyhow!("a signal interrupted the run").into()),
         Some(()) = OptionFuture::from(owner.as_ref().map(Owner::end)) => Err(anyhow::anyhow!("the process that started the check has ended").into()),
     };
-    let closed = session.close().await;
-    outcome?;
-    let mut history = closed?;
+    let cleaned = tokio::select! {
+        cleaned = session.clean_up() => cleaned,
+        () = signals.recv() => Err(anyhow::anyhow!("a signal interrupted the cleanup").into()),
+    };
+    let outcome = outcome.and(cleaned);
+    let mut history = session.into_history(outcome.as_ref().err().map(Failure::to_string));
     history.seed = seed;
-    Ok(judge(&history, args.expectation()))
+    let judgement = judge(&history, args.expectation());
+    output::print(format, &judgement, |judgement| judgement.report.text.clone())?;
+    outcome.map(|()| match judgement.report.verdict {
+        Verdict::Passed => ExitCode::SUCCESS,
+        Verdict::Failed => Failure::CHECK.into(),
+        Verdict::Inconclusive => Failure::FAILED.into(),
+    })
 }

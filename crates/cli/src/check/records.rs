@@ -1,7 +1,7 @@
 //! The content of the inputs. Each input has its id in every place from which a program might pass it on.
 
 use klamm_client::{ConsumerRecord, ProducerRecord};
-use klamm_verify::application::IdSource;
+use klamm_verify::application::{IdSource, input_partition};
 use serde_json::{Value, json};
 
 use super::Args;
@@ -12,7 +12,7 @@ const ID: &str = "id";
 const SHOWN_BYTES_MAX: usize = 100;
 
 /// The input with this id, and the number of its key.
-pub fn input(args: &Args, id: usize) -> (ProducerRecord, usize) {
+pub fn input(args: &Args, id: usize, partitions: usize) -> (ProducerRecord, usize) {
     let text = id.to_string();
     let (key, number) = match args.keys {
         Some(keys) => (format!("key-{}", id % keys), id % keys),
@@ -23,6 +23,7 @@ pub fn input(args: &Args, id: usize) -> (ProducerRecord, usize) {
         None => default_value(&args.id, id).to_string(),
     };
     let record = ProducerRecord::to(args.input.as_str()).key(key).value(value);
+    let record = record.partition(input_partition(number, partitions));
     let record = match &args.id {
         IdSource::Header(name) if name != ID => record.header(name, text.clone()),
         _ => record,
@@ -38,6 +39,17 @@ fn default_value(source: &IdSource, id: usize) -> Value {
         value[outermost] = names.rfold(json!(id), |inner, name| json!({ name: inner }));
     }
     value
+}
+
+/// A dead letter is usually a copy of the input, so its id need not be in the place that `--id` names.
+pub fn dead_letter_id(args: &Args, record: &ConsumerRecord) -> Option<usize> {
+    let places = [
+        args.id.clone(),
+        IdSource::Header(ID.to_owned()),
+        IdSource::Json(ID.to_owned()),
+    ];
+    let key = args.keys.is_none().then_some(IdSource::Key);
+    places.into_iter().chain(key).find_map(|place| place.read(record))
 }
 
 /// Describes an output in which no id was found.

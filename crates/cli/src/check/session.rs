@@ -7,15 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use klamm_client::admin::TransactionState;
+use klamm_client::admin::{GroupDescription, TransactionState};
 use klamm_client::{Timestamp, TransactionalProducerConfig};
 use klamm_control::Control;
 use klamm_verify::application::{Entry, Fault, History, Step};
 use tokio::time::sleep;
 
 use super::Args;
-use super::program::{Program, STOP_MAX};
+use super::instances::SharedGroup;
+use super::program::{Program, STOP_MAX, Variables};
+use super::sink::Sink;
 use super::topics::{TRANSACTIONAL_ID, Topics};
+use super::warm_up::Startup;
 use crate::failure::Failure;
 use crate::units;
 
@@ -24,7 +27,7 @@ use crate::units;
 const NUDGE_MIN: Duration = Duration::from_millis(50);
 const NUDGE_MAX: Duration = Duration::from_secs(3);
 /// The check gives up after this many exits without a new output between them.
-const EXITS_MAX: u32 = 6;
+const EXITS_MAX: usize = 6;
 /// The pause before a restart, which doubles with each of those exits.
 const RESTART_PAUSE: Duration = Duration::from_millis(50);
 /// Bounds the memory, if a program writes in a loop.
@@ -33,6 +36,8 @@ const OUTPUTS_MAX: usize = 5_000_000;
 const UNMATCHED_MAX: usize = 20;
 /// A filter gets enough inputs for this many outputs.
 const OUTPUTS_PER_FAULT: usize = 12;
+/// A transaction that is still open this long after an instance's death is taken for that instance's.
+const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 /// The time for a dead program's last requests to take effect, and for outputs in other partitions to arrive.
 pub const IN_FLIGHT: Duration = Duration::from_millis(30);
 
@@ -40,6 +45,8 @@ pub const IN_FLIGHT: Duration = Duration::from_millis(30);
 pub enum Stop {
     /// The program is at fault, so the check still gives a verdict.
     Stall(String),
+    /// The check cannot judge this program.
+    Unsupported(String),
     Failure(Failure),
 }
 
@@ -75,15 +82,22 @@ pub struct Session<'a> {
     pub commit_delay: Duration,
     /// How many inputs the program needs for one output; above 1 for a filter.
     pub stride: usize,
-    /// How often the program has been started again.
-    pub restarts: usize,
+    /// Set until the program has answered an input.
+    pub startup: Option<Startup>,
+    /// During the trial of several instances: the moment at which it began.
+    pub trial_since: Option<u64>,
+    /// Set if several instances run.
+    pub shared_group: Option<SharedGroup>,
+    /// The run with faults, while the baseline is taken.
+    first_run: Option<History>,
     /// Exits since the last new output.
-    exits: u32,
+    exits: usize,
     abandoned: Option<Abandoned>,
 }
 
 /// The transactions that were open when the program died.
 struct Abandoned {
+    since: Instant,
     open: Vec<(String, Option<Timestamp>)>,
     known_ids: BTreeSet<String>,
 }
@@ -92,17 +106,17 @@ impl<'a> Session<'a> {
     pub async fn open(args: &'a Args, control: &'a Control) -> Result<Session<'a>, Failure> {
         let cluster = control.status().await.context("asking `klamm dev` for its addresses")?;
         let properties = cluster.security.properties_file.clone().unwrap_or_default();
-        let properties = properties.to_string_lossy();
-        let values = [
-            ("bootstrap", cluster.bootstrap.as_str()),
-            ("registry", &cluster.registry),
-            ("properties", &properties),
-            ("input", &args.input),
-            ("output", &args.output_topic),
-        ];
-        let program = Program::new(args, &values)?;
+        let variables = Variables(vec![
+            ("bootstrap", cluster.bootstrap.clone()),
+            ("registry", cluster.registry.clone()),
+            ("properties", properties.to_string_lossy().into_owned()),
+            ("input", args.input.clone()),
+            ("output", args.output_topic.clone().unwrap_or_default()),
+        ]);
+        let sink = args.sink.as_ref().map(|script| Sink::new(args, script, &variables));
+        let program = Program::new(args, variables)?;
         control.heal().await.context("waiting until the cluster is healthy")?;
-        let topics = Topics::open(args, &cluster).await?;
+        let topics = Topics::open(args, &cluster, sink).await?;
         Ok(Session {
             args,
             control,
@@ -112,49 +126,63 @@ impl<'a> Session<'a> {
             groups: BTreeSet::new(),
             commit_delay: Duration::ZERO,
             stride: 1,
-            restarts: 0,
+            startup: None,
+            trial_since: None,
+            shared_group: None,
+            first_run: None,
             exits: 0,
             abandoned: None,
         })
     }
 
     pub async fn run(&mut self, steps: &[Step]) -> Result<(), Failure> {
-        match self.play(steps).await {
+        let outcome = self.play(steps).await;
+        self.end_baseline();
+        match outcome {
             Ok(()) => {}
-            Err(Stop::Stall(reason)) => {
-                self.topics.history.stall = Some(reason);
-                if self.args.baseline {
-                    // Without the baseline, nobody knows which inputs should have an output.
-                    self.topics.history.due = 0..0;
-                }
-            }
+            Err(Stop::Stall(reason)) => self.topics.history.stall = Some(reason),
+            Err(Stop::Unsupported(reason)) => self.topics.history.unsupported = Some(reason),
             Err(Stop::Failure(failure)) => return Err(failure),
         }
-        self.program.terminate().await;
+        self.program.terminate();
         self.program.await_end(STOP_MAX).await;
         self.program.kill().await?;
-        self.control.heal().await.context("healing the cluster")?;
         if !self.args.baseline {
-            self.topics.read_to_end().await?;
+            let listing = self.topics.read_to_end().await?;
+            self.topics.history.keep_only_rows(listing);
         }
         Ok(())
     }
 
-    /// Ends the program and leaves the cluster healthy, also after a failure.
-    pub async fn close(mut self) -> Result<History, Failure> {
+    /// Ends the program, and leaves the user's cluster healthy.
+    pub async fn clean_up(&mut self) -> Result<(), Failure> {
         let killed = self.program.kill().await;
-        self.control.heal().await.context("healing the cluster")?;
-        killed?;
-        self.evict().await?;
-        let mut history = self.topics.start_over();
+        if self.args.folder.is_some() {
+            self.topics.stop_trace().await?;
+            self.control.heal().await.context("healing the cluster")?;
+            self.evict().await?;
+        }
+        killed
+    }
+
+    /// The history so far. `error` says why the run did not finish.
+    pub fn into_history(mut self, error: Option<String>) -> History {
+        self.end_baseline();
+        let mut history = self.topics.history;
+        if error.is_some() || self.args.baseline && history.baseline.is_none() {
+            // Some outputs may be unread, or nobody knows which inputs should have an output.
+            history.due = 0..0;
+        }
+        history.error = error;
         history.program_log = self.program.last_lines();
-        Ok(history)
+        history
     }
 
     async fn play(&mut self, steps: &[Step]) -> Result<(), Stop> {
         self.warm_up().await?;
         let mut effective = BTreeSet::new();
         for step in steps {
+            self.regroup().await?;
             self.watch(IN_FLIGHT).await?;
             self.topics.history.missed.remove(&step.fault);
             self.strike(step).await?;
@@ -164,6 +192,10 @@ impl<'a> Session<'a> {
             missed.retain(|fault, _| !effective.contains(fault));
         }
         self.catch_up().await?;
+        // A dead instance may have stored unfinished inputs, and no rebalance may disturb the baseline.
+        if self.args.baseline || self.unanswered().next().is_some() {
+            self.regroup().await?;
+        }
         self.settle().await?;
         if self.args.baseline {
             self.take_baseline().await?;
@@ -175,36 +207,55 @@ impl<'a> Session<'a> {
     async fn take_baseline(&mut self) -> Result<(), Stop> {
         self.topics.read_to_end().await?;
         let text = "sent all inputs again without faults, for the baseline".to_owned();
-        self.note(self.topics.now_ms(), None, text);
-        let mut history = self.topics.start_over();
-        let outcome = async {
-            self.topics.send(history.inputs.len()).await?;
-            self.catch_up().await?;
-            self.settle().await
-        };
-        let outcome = outcome.await;
-        let mut second = self.topics.start_over();
+        self.note(None, text);
+        let count = self.topics.sent();
+        self.first_run = Some(self.topics.start_over());
+        self.topics.send(count).await?;
+        self.catch_up().await?;
+        self.settle().await?;
         let mut counts = BTreeMap::new();
-        for id in second.outputs.iter().filter_map(|output| output.input) {
+        let outputs = self.topics.history.outputs.iter();
+        for id in outputs
+            .filter(|output| !output.is_dead_letter())
+            .filter_map(|output| output.input)
+        {
             *counts.entry(id).or_default() += 1;
         }
-        history.baseline = outcome.is_ok().then_some(counts);
-        history.timeline.append(&mut second.timeline);
-        self.topics.history = history;
-        outcome
+        self.end_baseline();
+        self.topics.history.baseline = Some(counts);
+        Ok(())
+    }
+
+    fn end_baseline(&mut self) {
+        if let Some(mut history) = self.first_run.take() {
+            history.timeline.append(&mut self.topics.history.timeline);
+            self.topics.history = history;
+        }
+    }
+
+    /// The due inputs that lack an output.
+    fn unanswered(&self) -> impl Iterator<Item = usize> {
+        let Topics { history, answered, .. } = &self.topics;
+        history
+            .due
+            .clone()
+            .filter(|id| !answered.contains(id) && !history.aborted.contains(id))
+    }
+
+    /// Whether the program commits, but has not committed an input that lacks an output. That input is not lost yet.
+    async fn has_open_input(&self) -> bool {
+        let committed = self.topics.committed(&self.groups, 0).await.unwrap_or_default();
+        !committed.is_empty() && self.unanswered().any(|id| committed.binary_search(&id).is_err())
     }
 
     /// Waits for missing outputs, which a program that works in parallel may still write.
     async fn settle(&mut self) -> Result<(), Stop> {
         let (mut last_output, began) = (Instant::now(), Instant::now());
-        let is_complete = |topics: &Topics<'_>| {
-            topics
-                .history
-                .due
-                .clone()
-                .all(|id| topics.answered.contains(&id) || topics.history.aborted.contains(&id))
-        };
-        while (self.args.baseline || !is_complete(&self.topics)) && last_output.elapsed() < self.args.settle {
+        while self.args.baseline || self.unanswered().next().is_some() {
+            let may_wait = !self.args.baseline && last_output.elapsed() < self.args.idle_timeout;
+            if last_output.elapsed() >= self.args.settle && !(may_wait && self.has_open_input().await) {
+                break;
+            }
             let before = (self.topics.answered.len(), self.topics.history.outputs.len());
             self.tick().await?;
             // Repeats alone must not prolong the wait for ever.
@@ -248,7 +299,7 @@ impl<'a> Session<'a> {
                 let partitions = partitions.collect::<Vec<_>>().join(", ");
                 let time = units::exact_duration(self.args.idle_timeout);
                 return Err(Stop::Stall(format!(
-                    "no input of {partitions} got an output for {time}"
+                    "no input of {partitions} got an output for {time} (see --idle-timeout)"
                 )));
             } else if nudged.elapsed() >= pause {
                 self.nudge().await?;
@@ -259,8 +310,8 @@ impl<'a> Session<'a> {
     }
 
     /// The partitions without an output for `first` or a later input. A filter may drop a whole partition.
-    fn behind(&self, first: usize) -> BTreeSet<i32> {
-        let may_be_dropped = self.args.baseline && !self.topics.answered.is_empty();
+    pub fn behind(&self, first: usize) -> BTreeSet<i32> {
+        let may_be_dropped = self.args.baseline && self.topics.has_output();
         let is_behind = |reached: Option<usize>| reached.map_or(!may_be_dropped, |id| id < first);
         let reached = self.topics.reached.iter();
         let behind = reached.filter(|(_, reached)| is_behind(**reached));
@@ -299,19 +350,44 @@ impl<'a> Session<'a> {
         if outputs > OUTPUTS_MAX || outputs >= UNMATCHED_MAX && self.topics.answered.is_empty() {
             return Err(Stop::Stall(format!("it wrote {outputs} outputs without catching up")));
         }
-        if let Some(status) = self.program.exit().await? {
-            self.exits += 1;
-            if self.exits == EXITS_MAX {
+        self.watch_startup().await?;
+        let exit = self.program.exit().await?;
+        if let Some(moment) = self.trial_since {
+            if let Some(id) = self.topics.history.contested_transactional_id(moment) {
+                return Err(Stop::Stall(format!("the instances share the transactional.id {id}")));
+            }
+            if let Some((instance, status)) = exit {
                 return Err(Stop::Stall(format!(
-                    "it exited {EXITS_MAX} times in a row, the last time with {status}"
+                    "instance {instance} ended with {status} beside another instance"
                 )));
             }
-            let text = format!("the program exited ({status}), and was started again");
-            self.note(self.topics.now_ms(), None, text);
-            sleep(RESTART_PAUSE * (1 << self.exits)).await;
+        }
+        if let Some((instance, status)) = exit {
+            self.exits += 1;
+            if self.is_crashing() {
+                let exits = self.exits;
+                return Err(Stop::Stall(format!(
+                    "it exited {exits} times in a row, the last time with {status}"
+                )));
+            }
+            let text = match self.topics.history.instances {
+                1 => format!("the program exited ({status}), and was started again"),
+                _ => format!("instance {instance} exited ({status})"),
+            };
+            self.note(None, text);
+            sleep(RESTART_PAUSE * (1 << self.exits.min(EXITS_MAX))).await;
             self.restart().await?;
         }
         Ok(advanced)
+    }
+
+    /// One fault may end every instance, which counts as one exit.
+    pub fn is_crashing(&self) -> bool {
+        self.exits >= EXITS_MAX + self.topics.history.instances - 1
+    }
+
+    pub fn restarts(&self) -> usize {
+        self.topics.history.restarts_ms.len()
     }
 
     pub async fn kill(&mut self) -> Result<(), Stop> {
@@ -320,10 +396,17 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Starts the program's successor, which need not wait for the dead process's session to expire.
+    /// Hands a dead instance's partitions to the other instances, or to a new one, without waiting for its session to
+    /// expire. The cluster cannot tell which members have died, so the survivors must rejoin too.
     pub async fn restart(&mut self) -> Result<(), Stop> {
-        self.restarts += 1;
+        let now_ms = self.topics.now_ms();
+        self.topics.history.restarts_ms.push(now_ms);
         self.evict().await?;
+        let is_dead = self.program.running().is_empty();
+        if is_dead && self.topics.history.instances > 1 {
+            // The first instance would fence only its own predecessor.
+            self.control.abort_transactions().await?;
+        }
         let admin = self.topics.client.admin();
         let all = admin.list_transactions().await.context("listing transactions")?;
         let open = all.iter().filter(|one| one.state == TransactionState::Ongoing);
@@ -332,11 +415,15 @@ impl<'a> Session<'a> {
             let open = admin.describe_transactions(&open).await;
             let open = open.context("describing transactions")?.into_iter();
             self.abandoned = Some(Abandoned {
+                since: Instant::now(),
                 open: open.map(|one| (one.transactional_id, one.started_at)).collect(),
                 known_ids: all.into_iter().map(|one| one.transactional_id).collect(),
             });
         }
-        Ok(self.program.start()?)
+        if is_dead {
+            self.program.start(1)?;
+        }
+        Ok(())
     }
 
     /// A successor with a new transactional id leaves the old transactions open, and they hide its outputs until they
@@ -347,10 +434,10 @@ impl<'a> Session<'a> {
         };
         let (client, admin) = (&self.topics.client, self.topics.client.admin());
         let all = admin.list_transactions().await?;
-        if all
-            .iter()
-            .all(|one| one.transactional_id == TRANSACTIONAL_ID || abandoned.known_ids.contains(&one.transactional_id))
-        {
+        let mut ids = all.iter().map(|one| &one.transactional_id);
+        let has_new_id = ids.any(|id| id != TRANSACTIONAL_ID && !abandoned.known_ids.contains(id));
+        let has_no_successor = self.shared_group.is_some() && abandoned.since.elapsed() >= ABANDONED_AFTER;
+        if !has_new_id && !has_no_successor {
             return Ok(());
         }
         for (id, started_at) in &abandoned.open {
@@ -382,7 +469,16 @@ impl<'a> Session<'a> {
         Ok(own)
     }
 
-    pub fn note(&mut self, at_ms: u64, fault: Option<Fault>, text: String) {
+    pub async fn describe_groups(&mut self) -> anyhow::Result<Vec<GroupDescription>> {
+        let mut groups = Vec::new();
+        for group in self.find_groups().await? {
+            groups.push(self.topics.describe_group(&group).await?);
+        }
+        Ok(groups)
+    }
+
+    pub fn note(&mut self, fault: Option<Fault>, text: String) {
+        let at_ms = self.topics.now_ms();
         self.topics.history.timeline.push(Entry { at_ms, fault, text });
     }
 }

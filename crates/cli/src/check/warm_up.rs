@@ -2,7 +2,11 @@
 //!
 //! The check waits for the program's first commit for up to twice `--outage`.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
+
+use klamm_control::AnyFault;
+use klamm_verify::application::{Misfit, Reading, misfit};
 
 use super::session::{IN_FLIGHT, Session, Stop};
 use crate::units;
@@ -14,24 +18,128 @@ const TIMED_COMMIT: Duration = Duration::from_secs(6);
 /// A filter's selectivity is estimated from this many outputs.
 const SAMPLE_OUTPUTS: usize = 20;
 const STRIDE_MAX: usize = 1000;
+const INSPECTION_INTERVAL: Duration = Duration::from_millis(500);
+/// A program that evidently does not fit the check gets only this fraction of `--idle-timeout`.
+const MISFIT_DIVISOR: u32 = 6;
+
+/// The observation of a program that has not answered an input yet.
+pub struct Startup {
+    inspected_at: Instant,
+    /// When the program last looked as if it might fit the check.
+    plausible_at: Instant,
+}
 
 impl Session<'_> {
     pub async fn warm_up(&mut self) -> Result<(), Stop> {
-        self.note(self.topics.now_ms(), None, "started the program".to_owned());
-        self.program.start()?;
+        self.topics.start_trace(self.control).await?;
+        // This listing fails the check if the sink has rows already.
+        self.topics.list().await?;
         let started = Instant::now();
-        // The inputs of the start are not due: by default, a new group begins at the end of a topic.
-        self.topics.send(self.records()).await?;
-        if self.args.baseline {
-            self.measure_stride().await?;
+        self.start_program().await?;
+        let startup_time = started.elapsed();
+        let first = self.send_due_inputs().await?;
+        self.find_groups().await?;
+        self.measure_commit_delay(first, started).await?;
+        if self.add_instances(startup_time).await? {
+            self.topics.history.first_judged = self.topics.sent();
+            self.send_due_inputs().await?;
         }
-        self.await_outputs_from(0).await?;
+        Ok(())
+    }
+
+    /// Sends the first inputs that must get an output, and returns the first id.
+    async fn send_due_inputs(&mut self) -> Result<usize, Stop> {
         let first = self.topics.sent();
         self.topics.history.due = first..first;
         self.topics.send(self.records()).await?;
         self.catch_up_from(first).await?;
-        self.find_groups().await?;
-        self.measure_commit_delay(first, started).await
+        Ok(first)
+    }
+
+    /// Returns once the program has answered on every partition.
+    async fn start_program(&mut self) -> Result<(), Stop> {
+        // These harmless faults show whether the program fetches.
+        let probe = AnyFault::delay(Duration::from_millis(1));
+        self.control
+            .inject_any(probe.clone().api("Fetch").topic(&self.args.input))
+            .await?;
+        self.control.inject_any(probe.api("ShareFetch")).await?;
+        self.note(None, "started the program".to_owned());
+        self.program.start(1)?;
+        self.startup = Some(Startup {
+            inspected_at: Instant::now(),
+            plausible_at: Instant::now(),
+        });
+        let outcome = async {
+            // The inputs of the start are not due: by default, a new group begins at the end of a topic.
+            self.topics.send(self.records()).await?;
+            if self.args.baseline {
+                self.measure_stride().await?;
+            }
+            self.await_outputs_from(0).await
+        };
+        let outcome = outcome.await;
+        self.startup = None;
+        if let Ok(()) | Err(Stop::Stall(_)) = &outcome {
+            match (self.inspect().await?, &outcome) {
+                (Some(misfit), _) if misfit.is_evident => return Err(Stop::Unsupported(misfit.message)),
+                (Some(Misfit { message, .. }), Err(Stop::Stall(stall))) if !self.is_crashing() => {
+                    return Err(Stop::Unsupported(format!(
+                        "{message} The check gave up because {stall}."
+                    )));
+                }
+                _ => self.clear_faults().await?,
+            };
+        }
+        outcome
+    }
+
+    /// Gives up early on a program that evidently does not fit the check.
+    pub async fn watch_startup(&mut self) -> Result<(), Stop> {
+        let is_due = |startup: &mut Startup| startup.inspected_at.elapsed() >= INSPECTION_INTERVAL;
+        let Some(mut startup) = self.startup.take_if(is_due) else {
+            return Ok(());
+        };
+        let patience = self.args.idle_timeout / MISFIT_DIVISOR;
+        match self.inspect().await?.filter(|misfit| misfit.is_evident) {
+            Some(misfit) if startup.plausible_at.elapsed() >= patience => {
+                return Err(Stop::Unsupported(misfit.message));
+            }
+            Some(_) => {}
+            None => startup.plausible_at = Instant::now(),
+        }
+        startup.inspected_at = Instant::now();
+        self.startup = Some(startup);
+        Ok(())
+    }
+
+    async fn inspect(&mut self) -> Result<Option<Misfit>, Stop> {
+        let groups = self.describe_groups().await?;
+        let members = groups.iter().flat_map(|group| &group.members);
+        let reading = Reading {
+            subscriptions: members
+                .flat_map(|member| &member.topics)
+                .map(ToString::to_string)
+                .collect(),
+            has_fetched_input: self.control.any_faults().await?.iter().any(|probe| probe.fired > 0),
+            is_filter: self.args.baseline,
+        };
+        self.topics.read_trace().await?;
+        Ok(misfit(&self.topics.history, &reading))
+    }
+
+    /// Waits at most `time` until each partition in use has a commit for `first` or a later input.
+    pub async fn await_commits(&mut self, first: usize, time: Duration) -> Result<(), Stop> {
+        let began = Instant::now();
+        while let Some(ids) = self.topics.committed(&self.groups, first).await {
+            let committed: BTreeSet<i32> = ids.iter().map(|&id| self.topics.history.inputs[id].partition).collect();
+            let mut used = self.topics.reached.iter().filter(|(_, reached)| reached.is_some());
+            if used.all(|(partition, _)| committed.contains(partition)) || began.elapsed() >= time {
+                break;
+            }
+            self.watch(IN_FLIGHT).await?;
+        }
+        Ok(())
     }
 
     async fn measure_stride(&mut self) -> Result<(), Stop> {
@@ -71,7 +179,7 @@ impl Session<'_> {
                     .limits
                     .push(format!("early commits (the program committed no offset within {time})"));
                 self.commit_delay = PROMPT_COMMIT;
-                break;
+                return Ok(());
             }
             self.watch(IN_FLIGHT).await?;
             if began.elapsed() >= PROMPT_COMMIT {
@@ -81,6 +189,6 @@ impl Session<'_> {
                 self.commit_delay = TIMED_COMMIT.max(started.elapsed() + PROMPT_COMMIT);
             }
         }
-        Ok(())
+        self.await_commits(first, self.commit_delay.max(TIMED_COMMIT)).await
     }
 }

@@ -17,13 +17,18 @@ pub struct Events {
     follows_logs: AtomicBool,
 }
 
+/// The time in milliseconds since 1970.
+pub fn unix_ms() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
 impl Events {
     pub fn note(&self, kind: EventKind, text: &str) {
         let mut kept = self.kept.lock();
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let event = Event {
             id: kept.back().map_or(1, |last| last.id + 1),
-            at_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
+            at_ms: unix_ms(),
             kind,
             text: text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned(),
         };

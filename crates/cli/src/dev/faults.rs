@@ -1,8 +1,10 @@
 //! Shares the rules of request faults between the control interface and the nodes' processes.
 
+use klamm_kafka::{FaultStage, FaultSubject};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
+use super::events::unix_ms;
 use super::nodes::look_again;
 use super::orders::Watch;
 use super::rules::Rules;
@@ -11,6 +13,8 @@ use super::rules::Rules;
 pub struct Faults {
     rules: Mutex<Rules>,
     watch: watch::Sender<Watch>,
+    /// Wakes the readers of the trace.
+    pub traced: Notify,
 }
 
 impl Faults {
@@ -27,6 +31,14 @@ impl Faults {
             differs
         });
         result
+    }
+
+    /// Adds a request to the trace, if one is running.
+    pub fn trace(&self, stage: FaultStage, subject: &FaultSubject) {
+        if let Some(tracer) = &mut self.rules.lock().tracer {
+            tracer.note(unix_ms(), stage, subject);
+            self.traced.notify_waiters();
+        }
     }
 
     /// Resolves when the fault has been removed.

@@ -24,6 +24,7 @@ mod run;
 mod setup;
 mod storage;
 mod temporary;
+mod trace;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -31,6 +32,7 @@ use std::process::ExitCode;
 use klamm_control::Control;
 
 pub use control::{Positions, positions};
+pub use events::unix_ms;
 use layout::NODES_MAX;
 pub use layout::{Cluster, Folder};
 pub use nodes::Nodes;

@@ -203,6 +203,7 @@ async fn read_reports(
                 stage,
                 subject,
             }) => {
+                shared.faults.trace(stage, &subject);
                 // The event is noted under the lock, so a caller that sees the fault as fired also finds the event.
                 let hit = shared.faults.with(|rules| {
                     let hit = rules.hit(stage, &subject)?;

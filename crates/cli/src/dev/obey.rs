@@ -116,7 +116,10 @@ impl FaultSource for Source {
     }
 
     fn choose(&self, stage: FaultStage, subject: &FaultSubject) -> BoxFuture<'static, Option<FaultEffect>> {
-        let (question, subject) = (self.0.next_question.fetch_add(1, Ordering::Relaxed), subject.clone());
+        let (question, subject) = (
+            self.0.next_question.fetch_add(1, Ordering::Relaxed),
+            Box::new(subject.clone()),
+        );
         let (asker, answer) = oneshot::channel();
         self.0.unanswered.lock().insert(question, asker);
         report(&Report::Question {

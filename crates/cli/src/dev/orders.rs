@@ -24,7 +24,7 @@ pub enum Report {
     Question {
         question: u64,
         stage: FaultStage,
-        subject: FaultSubject,
+        subject: Box<FaultSubject>,
     },
 }
 

@@ -10,6 +10,7 @@ use klamm_types::ErrorCode;
 use klamm_wire::ApiKey;
 
 use super::fetchers::Fetchers;
+use super::trace::Tracer;
 
 /// The limit for waiting faults. As many spent ones are remembered.
 const FAULTS_MAX: usize = 1000;
@@ -63,6 +64,8 @@ pub struct Rules {
     rebalances: BTreeMap<u64, (String, BTreeSet<String>)>,
     /// By id: the fetches that each `wait-for-consumers` has seen.
     pub fetchers: BTreeMap<u64, Fetchers>,
+    /// Set while a trace runs.
+    pub tracer: Option<Tracer>,
 }
 
 struct Rule {
@@ -149,6 +152,9 @@ impl Rules {
         }
         if !self.fetchers.is_empty() {
             watched.insert((FaultStage::Before, ApiKey::Fetch.code()));
+        }
+        if self.tracer.is_some() {
+            watched.extend(Tracer::watched());
         }
         watched
     }

@@ -40,7 +40,7 @@ pub use check::Check;
 pub use in_process::Cluster;
 pub use klamm_control::{
     Access, Action, AddNode, AnyFault, AnyFaultKind, Code, Control, CreatedTopic, DevCluster, Error, Event, EventKind,
-    Fault, FaultKind, Header, Info, InjectedFault, Launch, NewRecord, NewTopic, Node as DevNode, Position, Problem,
-    Read, Record, Security, SlowNode, State, Target, WaitForConsumers, WaitForFault,
+    Fault, FaultKind, Header, Info, InjectedFault, Launch, NewRecord, NewTopic, Node as DevNode, OffsetRange, Position,
+    Problem, Read, ReadTrace, Record, Security, SlowNode, State, Target, TraceEntry, WaitForConsumers, WaitForFault,
 };
-pub use klamm_verify::application::{Guarantee, Report, Verdict};
+pub use klamm_verify::application::{Cause, Guarantee, Judgement, Report, Verdict};

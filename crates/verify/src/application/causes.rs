@@ -1,133 +1,213 @@
-//! The mistake that usually lies behind each finding, and its remedy.
+//! Names the mistake behind a finding if the trace shows it. A finding without such evidence gets no cause.
 
-use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Fault, Finding, Guarantee, Kind};
+use serde::{Deserialize, Serialize};
 
-/// A likely cause of a failed check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+use super::anomalies::surplus;
+use super::evidence::Evidence;
+use super::{Destination, Fault, Finding, Guarantee, Kind};
+
+/// A mistake that the check has observed, and its remedy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Cause {
-    pub cause: &'static str,
-    pub remedy: &'static str,
+    pub cause: String,
+    pub remedy: String,
 }
 
-const EARLY_COMMIT: Cause = Cause {
-    cause: "The program commits offsets before their outputs are acknowledged.",
-    remedy: "Set enable.auto.commit=false, and commit only after a successful flush.",
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Mistake {
+    cause: &'static str,
+    remedy: &'static str,
+}
+
+const EARLY_COMMIT: Mistake = Mistake {
+    cause: "The program committed inputs before their outputs were written.",
+    remedy: "Commit or accept an input only after its write has succeeded. Automatic commits must wait for that too.",
 };
-const IGNORED_TIMEOUT: Cause = Cause {
-    cause: "The program commits after a flush or a delivery has timed out, or commits on a timer.",
-    remedy: "Check the result of flush, and do not commit while outputs are pending.",
+const IGNORED_TIMEOUT: Mistake = Mistake {
+    cause: "The program committed inputs while their writes kept failing.",
+    remedy: "Do not commit while outputs are pending, even after a flush or a delivery has timed out.",
 };
-const IGNORED_ERROR: Cause = Cause {
-    cause: "The program goes on or commits after a write has failed.",
+const IGNORED_ERROR: Mistake = Mistake {
+    cause: "The program committed inputs whose writes had failed.",
     remedy: "Check the result of every write, and retry or exit without committing. A flush reports no errors.",
 };
-const WEAK_ACKS: Cause = Cause {
-    cause: "The producer uses acks=0 or acks=1, or does not retry after a leader change.",
+const WEAK_ACKS: Mistake = Mistake {
+    cause: "The producer writes with acks=0 or acks=1.",
     remedy: "Set acks=all and enable.idempotence=true.",
 };
-const SKIPPED_OFFSET: Cause = Cause {
-    cause: "The program commits an offset while the outputs of earlier inputs are pending.",
+const SKIPPED_OFFSET: Mistake = Mistake {
+    cause: "The program committed a finished input while earlier inputs of its partition were unfinished.",
     remedy: "Commit each partition only up to its oldest unfinished input.",
 };
-const COMMIT_ON_CLOSE: Cause = Cause {
-    cause: "The program commits unfinished inputs when it shuts down.",
+const COMMIT_ON_CLOSE: Mistake = Mistake {
+    cause: "The program committed unfinished inputs while it was being stopped.",
     remedy: "Finish the batch and flush before the last commit. With auto-commit, closing a consumer commits too.",
 };
-const COMMIT_ON_REVOKE: Cause = Cause {
-    cause: "The program commits or drops unfinished inputs in a rebalance.",
+const COMMIT_ON_REVOKE: Mistake = Mistake {
+    cause: "The program committed unfinished inputs during or after a rebalance.",
     remedy: "When partitions are revoked, flush before committing, and keep the inputs of the other partitions.",
 };
-const NO_REWIND: Cause = Cause {
-    cause: "The program goes on after an aborted transaction, without reading its inputs again.",
+const NO_REWIND: Mistake = Mistake {
+    cause: "The program went on after an aborted transaction, without processing its inputs again.",
     remedy: "After an abort, seek the consumer to its committed offsets, or exit.",
 };
-const NO_RESUME: Cause = Cause {
-    cause: "The program does not resume at its oldest unfinished input.",
-    remedy: "Use a fixed group.id, and commit the offset after the last finished input.",
+const NO_RESUME: Mistake = Mistake {
+    cause: "After a restart, the program skipped inputs that it had neither written nor committed.",
+    remedy: "If it stores the ids or offsets that it has seen, store them only after the output is written. Otherwise \
+             resume at the offsets of a fixed group.id.",
 };
-const COUNTED_OFFSETS: Cause = Cause {
-    cause: "The program assumes that offsets have no gaps.",
-    remedy: "Take offsets from the records instead of counting them.",
-};
-const RETRIED_WRITE: Cause = Cause {
-    cause: "The producer retries writes without idempotence, or the program sends them again itself.",
+const NO_IDEMPOTENCE: Mistake = Mistake {
+    cause: "The producer retried writes without idempotence.",
     remedy: "Set enable.idempotence=true, and leave retries to the producer.",
 };
-const NO_TRANSACTION: Cause = Cause {
-    cause: "Outputs and offsets are not committed atomically, or a batch survives a rebalance.",
-    remedy: "Send the offsets in the transaction of their outputs, and discard the inputs of revoked partitions.",
+const NO_TRANSACTION: Mistake = Mistake {
+    cause: "The program wrote outputs or committed offsets outside a transaction.",
+    remedy: "Send the offsets in the transaction of their outputs.",
 };
-const LATE_COMMIT: Cause = Cause {
-    cause: "The program processes inputs before their commit has succeeded.",
+const MISSING_OFFSETS: Mistake = Mistake {
+    cause: "A transaction committed outputs without the offsets of their inputs.",
+    remedy: "Send the offset after the last input of every partition that the transaction has read.",
+};
+const REPEATED_ROW: Mistake = Mistake {
+    cause: "The program stored an input again that the sink already had.",
+    remedy: "Give the rows a unique key, or store the offsets in the same database transaction as the rows.",
+};
+const LATE_COMMIT: Mistake = Mistake {
+    cause: "The program processed inputs before their commit had succeeded.",
     remedy: "Commit synchronously first, and discard the batch if the commit fails.",
 };
-const OVERTAKING: Cause = Cause {
-    cause: "The program processes a partition in parallel, or its producer retries without idempotence.",
-    remedy: "Set enable.idempotence=true. If order matters only per key, check with --keys.",
-};
-const READ_UNCOMMITTED: Cause = Cause {
+const READ_UNCOMMITTED: Mistake = Mistake {
     cause: "The consumer reads the records of aborted transactions.",
     remedy: "Set isolation.level=read_committed.",
 };
-pub(super) const STALL: Cause = Cause {
-    cause: "The program hangs after an error, or keeps using a client that has failed for good.",
-    remedy: "Exit after a fatal error. If the program is only slow, raise --idle-timeout.",
-};
 
 /// The causes of the findings that break the guarantee. A cause that another one explains is left out.
-pub(super) fn causes(findings: &[Finding], guarantee: Guarantee) -> Vec<Cause> {
-    let mut causes = Vec::new();
-    let is_provoked = |finding: &&Finding| {
-        findings
-            .iter()
-            .all(|other| other.kind != finding.kind || other.fault.is_some())
+pub(super) fn causes(evidence: &Evidence<'_>, findings: &[Finding], guarantee: Guarantee) -> Vec<Cause> {
+    // A program that drops, multiplies or reorders inputs without any fault may do so on purpose.
+    let may_be_intended =
+        |kind| kind != Kind::EarlyCommit && findings.iter().any(|one| one.kind == kind && one.fault.is_none());
+    let has_weak_acks = evidence
+        .history
+        .trace
+        .iter()
+        .any(|entry| matches!(entry.acks, Some(0 | 1)));
+    let mut mistakes = BTreeSet::new();
+    for finding in findings.iter().filter(|one| !one.allowed && !may_be_intended(one.kind)) {
+        let mut votes = BTreeMap::<_, usize>::new();
+        for &input in &finding.inputs {
+            let mistake = match finding.kind {
+                Kind::Lost if has_weak_acks && breaks_a_write(finding.fault) => Some(WEAK_ACKS),
+                Kind::Lost => of_loss(evidence, input, finding.fault),
+                Kind::EarlyCommit => of_commit(evidence, input, finding.fault),
+                Kind::Repeated | Kind::Reordered if is_plain_retry(evidence, input, finding) => Some(NO_IDEMPOTENCE),
+                Kind::Repeated => of_repeat(evidence, input, guarantee),
+                Kind::Reordered => None,
+                Kind::Aborted => Some(READ_UNCOMMITTED),
+            };
+            *votes.entry(mistake).or_default() += 1;
+        }
+        mistakes.extend(
+            votes
+                .into_iter()
+                .max_by_key(|(_, count)| *count)
+                .and_then(|(mistake, _)| mistake),
+        );
+    }
+    for general in [EARLY_COMMIT, SKIPPED_OFFSET] {
+        if mistakes.contains(&general) {
+            let special = [
+                IGNORED_TIMEOUT,
+                SKIPPED_OFFSET,
+                COMMIT_ON_CLOSE,
+                COMMIT_ON_REVOKE,
+                NO_RESUME,
+                IGNORED_ERROR,
+            ];
+            mistakes.retain(|mistake| *mistake == general || !special.contains(mistake));
+        }
+    }
+    let cause = |mistake: Mistake| Cause {
+        cause: mistake.cause.to_owned(),
+        remedy: mistake.remedy.to_owned(),
     };
-    for finding in findings.iter().filter(|finding| !finding.allowed).filter(is_provoked) {
-        let cause = finding.fault.map(|fault| cause_of(finding.kind, fault, guarantee));
-        causes.extend(cause.filter(|cause| !causes.contains(cause)));
-    }
-    if causes.contains(&EARLY_COMMIT) {
-        let explained = [
-            IGNORED_TIMEOUT,
-            SKIPPED_OFFSET,
-            COMMIT_ON_CLOSE,
-            COMMIT_ON_REVOKE,
-            NO_RESUME,
-        ];
-        causes.retain(|cause| !explained.contains(cause));
-    }
-    causes
+    mistakes.into_iter().map(cause).collect()
 }
 
-fn cause_of(kind: Kind, fault: Fault, guarantee: Guarantee) -> Cause {
-    match (kind, fault) {
-        (Kind::Lost, _) => cause_of_loss(fault),
-        (Kind::Aborted, _) => READ_UNCOMMITTED,
-        (Kind::Reordered, _) => OVERTAKING,
-        (Kind::Repeated, Fault::LoseAck | Fault::KillOutputLeader | Fault::PauseOutputLeader) => RETRIED_WRITE,
-        (Kind::Repeated, _) if guarantee == Guarantee::AtMostOnce => LATE_COMMIT,
-        (Kind::Repeated, _) => NO_TRANSACTION,
+/// Whether the fault leaves the outcome of a write open. Every node may also lead an output partition.
+fn breaks_a_write(fault: Option<Fault>) -> bool {
+    use Fault::{KillCoordinator, KillInputLeader, KillOutputLeader, LoseAck, LoseWrite, PauseOutputLeader};
+    matches!(
+        fault,
+        Some(LoseAck | LoseWrite | KillOutputLeader | PauseOutputLeader | KillInputLeader | KillCoordinator)
+    )
+}
+
+/// Whether an instance died between the sending of an input and `until_ms`.
+fn has_restarted(evidence: &Evidence<'_>, input: usize, until_ms: u64) -> bool {
+    let history = evidence.history;
+    let period = history.inputs[input].at_ms..=until_ms;
+    history.restarts_ms.iter().any(|at_ms| period.contains(at_ms))
+}
+
+fn of_loss(evidence: &Evidence<'_>, input: usize, fault: Option<Fault>) -> Option<Mistake> {
+    let commit = evidence.commits[input]?;
+    if has_restarted(evidence, input, commit.at_ms) {
+        return Some(NO_RESUME);
+    }
+    match fault? {
+        Fault::RefuseWrite | Fault::RefuseAllWrites | Fault::LoseWrite => Some(IGNORED_ERROR),
+        Fault::FailCommit | Fault::FenceTransaction | Fault::TimeOutTransaction => {
+            commit.is_transactional.then_some(NO_REWIND)
+        }
+        Fault::Rebalance | Fault::ExpireSession => Some(COMMIT_ON_REVOKE),
+        Fault::KillBeforeWrite
+        | Fault::WriteOutage
+        | Fault::PartitionOutage
+        | Fault::StopBeforeWrite
+        | Fault::RebalanceBeforeWrite => of_commit(evidence, input, fault),
+        _ => None,
     }
 }
 
-fn cause_of_loss(fault: Fault) -> Cause {
-    match fault {
-        Fault::KillBeforeWrite => EARLY_COMMIT,
-        Fault::WriteOutage => IGNORED_TIMEOUT,
-        Fault::PartitionOutage => SKIPPED_OFFSET,
-        Fault::StopBeforeWrite => COMMIT_ON_CLOSE,
-        Fault::RefuseWrite | Fault::RefuseAllWrites | Fault::LoseAck => IGNORED_ERROR,
-        // Every node may also lead an output partition.
-        Fault::LoseWrite
-        | Fault::KillOutputLeader
-        | Fault::PauseOutputLeader
-        | Fault::KillInputLeader
-        | Fault::KillCoordinator => WEAK_ACKS,
-        Fault::Rebalance | Fault::RebalanceBeforeWrite | Fault::ExpireSession => COMMIT_ON_REVOKE,
-        Fault::FailCommit | Fault::FenceTransaction | Fault::TimeOutTransaction => NO_REWIND,
-        Fault::KillProgram | Fault::KillBeforeCommit => NO_RESUME,
-        Fault::AbortInputs => COUNTED_OFFSETS,
+/// Tells the ways apart in which a program commits an unfinished input.
+fn of_commit(evidence: &Evidence<'_>, input: usize, fault: Option<Fault>) -> Option<Mistake> {
+    let commit = evidence.commits[input]?;
+    let last = commit.last_input;
+    let is_overtaken = !evidence.outputs[last].is_empty() && evidence.is_finished_at(last, commit.moment);
+    Some(match fault {
+        _ if is_overtaken => SKIPPED_OFFSET,
+        Some(Fault::WriteOutage) => IGNORED_TIMEOUT,
+        Some(Fault::StopBeforeWrite) => COMMIT_ON_CLOSE,
+        Some(Fault::Rebalance | Fault::RebalanceBeforeWrite) => COMMIT_ON_REVOKE,
+        _ => EARLY_COMMIT,
+    })
+}
+
+fn is_plain_retry(evidence: &Evidence<'_>, input: usize, finding: &Finding) -> bool {
+    let mut requests = evidence.outputs[input]
+        .iter()
+        .filter_map(|output| evidence.request(output));
+    breaks_a_write(finding.fault)
+        && !has_restarted(evidence, input, finding.at_ms)
+        && requests.any(|request| request.producer.is_none())
+}
+
+fn of_repeat(evidence: &Evidence<'_>, input: usize, guarantee: Guarantee) -> Option<Mistake> {
+    let repeat = surplus(evidence, input)?;
+    if repeat.destination == Destination::Sink {
+        return Some(REPEATED_ROW);
+    }
+    let commit = evidence.commits[input]?;
+    let write = evidence.request(evidence.outputs[input].first()?)?;
+    let is_commit_later = evidence.is_finished_at(input, commit.moment - 1);
+    if guarantee == Guarantee::AtMostOnce {
+        is_commit_later.then_some(LATE_COMMIT)
+    } else if write.transactional_id.is_none() || !commit.is_transactional {
+        Some(NO_TRANSACTION)
+    } else {
+        is_commit_later.then_some(MISSING_OFFSETS)
     }
 }

@@ -37,7 +37,7 @@ impl IdSource {
 }
 
 /// Quotes are allowed, because a JSON serializer adds them to a string.
-fn number(bytes: &[u8]) -> Option<usize> {
+pub(super) fn number(bytes: &[u8]) -> Option<usize> {
     let text = str::from_utf8(bytes).ok()?.trim_matches('"');
     if text.starts_with(['{', '[']) || !text.contains(char::is_alphabetic) {
         return text.parse().ok();
@@ -47,7 +47,7 @@ fn number(bytes: &[u8]) -> Option<usize> {
         .ok()
 }
 
-fn field(bytes: &[u8], path: &str) -> Option<usize> {
+pub(super) fn field(bytes: &[u8], path: &str) -> Option<usize> {
     let json = match bytes.first()? {
         0 => bytes.get(SCHEMA_PREFIX_BYTES..)?,
         _ => bytes,

@@ -1,20 +1,24 @@
-//! Finds the inputs that were lost, repeated or reordered, blames a fault for each, and gives the verdict.
+//! Blames a fault for each anomaly, and gives the verdict.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
 use klamm_types::counted;
 use serde::{Deserialize, Serialize};
 
-use super::causes::{STALL, causes};
-use super::{Fault, Finding, History, Judgement, Kind, Output, Report, UnknownName, Verdict, named};
+use super::anomalies::{Anomaly, anomalies};
+use super::causes::causes;
+use super::evidence::Evidence;
+use super::{Fault, Finding, History, Judgement, Kind, Report, UnknownName, Verdict, named};
 
 /// What the program promises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expectation {
     pub guarantee: Guarantee,
     pub order: Order,
+    /// Set for a program that keeps its unfinished inputs or its position outside the group.
+    pub allows_early_commits: bool,
 }
 
 /// How often an input may appear in the output.
@@ -36,43 +40,30 @@ pub enum Order {
 }
 
 impl Expectation {
-    fn allows(self, kind: Kind, fault: Option<Fault>) -> bool {
+    fn allows(self, kind: Kind, fault: Option<Fault>, instances: usize) -> bool {
         match kind {
             Kind::Lost => self.guarantee == Guarantee::AtMostOnce,
             Kind::Repeated => self.guarantee == Guarantee::AtLeastOnce,
+            // An instance may still be writing its committed inputs when another one takes over.
+            Kind::Reordered if self.guarantee == Guarantee::AtMostOnce && instances > 1 && fault.is_some() => true,
             // Even an idempotent producer sends its later batches after one has failed for good.
             Kind::Reordered => {
                 self.order == Order::Any || matches!(fault, Some(Fault::RefuseWrite | Fault::RefuseAllWrites))
             }
+            Kind::EarlyCommit => self.allows_early_commits,
             Kind::Aborted => self.guarantee != Guarantee::ExactlyOnce,
         }
     }
 }
 
-/// What happened to one input, and when that became visible.
-struct Anomaly {
-    kind: Kind,
-    input: usize,
-    at_ms: u64,
-}
-
 /// Judges a check.
-pub fn judge(history: &History, expectation: Expectation) -> Judgement {
-    let mut arrivals = vec![Vec::new(); history.inputs.len()];
-    for (input, output) in matched(history) {
-        arrivals[input].push(output.at_ms);
-    }
-    let mut anomalies = lost(history, &arrivals);
-    anomalies.extend(repeated(history, &arrivals));
-    anomalies.extend(reordered(history, expectation.order));
-    anomalies.extend(history.aborted.iter().filter_map(|&input| {
-        Some(Anomaly {
-            kind: Kind::Aborted,
-            input,
-            at_ms: *arrivals.get(input)?.first()?,
-        })
-    }));
+pub fn judge(history: &History, mut expectation: Expectation) -> Judgement {
+    let evidence = Evidence::new(history);
+    let anomalies = anomalies(&evidence, expectation);
     let count = |kind| anomalies.iter().filter(|anomaly| anomaly.kind == kind).count();
+    // A program that finishes committed inputs after its death does not depend on its commits.
+    let was_stranded = |id: &usize| history.due.contains(id) && !evidence.outputs[*id].is_empty();
+    expectation.allows_early_commits |= count(Kind::Lost) == 0 && history.stranded.iter().any(was_stranded);
     let mut report = Report {
         verdict: Verdict::Inconclusive,
         summary: String::new(),
@@ -83,7 +74,7 @@ pub fn judge(history: &History, expectation: Expectation) -> Judgement {
         lost: count(Kind::Lost),
         repeated: count(Kind::Repeated),
         reordered: count(Kind::Reordered),
-        unmatched: history.outputs.len() - matched(history).count(),
+        unmatched: history.outputs.len() - history.matched().count(),
         findings: findings(history, &anomalies, expectation),
         timeline: history.timeline.clone(),
         program_log: history.program_log.clone(),
@@ -92,12 +83,30 @@ pub fn judge(history: &History, expectation: Expectation) -> Judgement {
     report.timeline.sort_by_key(|entry| entry.at_ms);
     (report.verdict, report.summary) = conclude(history, &report);
     report.text = report.render(history.stall.is_some());
-    let mut likely = Vec::new();
-    if report.verdict == Verdict::Failed {
-        likely = causes(&report.findings, expectation.guarantee);
-        likely.extend(history.stall.as_ref().map(|_| STALL));
-    }
-    Judgement::new(report, likely, untested(history))
+    let is_explained = report.verdict == Verdict::Failed && unnamed_dead_letters(history, &report).is_none();
+    let explained = if is_explained { &report.findings[..] } else { &[] };
+    let mut judgement = Judgement {
+        causes: causes(&evidence, explained, expectation.guarantee),
+        untested: untested(history),
+        early_commits: count(Kind::EarlyCommit),
+        dead_letters: dead_letters(history),
+        instances: history.instances,
+        error: history.error.clone(),
+        report,
+    };
+    judgement.explain();
+    judgement
+}
+
+fn dead_letters(history: &History) -> usize {
+    let letters = history.matched().filter(|(_, output)| output.is_dead_letter());
+    letters.map(|(id, _)| id).collect::<BTreeSet<_>>().len()
+}
+
+/// Another topic that got enough records to hold the lost inputs, and too few to be a second output or a changelog.
+fn unnamed_dead_letters<'a>(history: &'a History, report: &Report) -> Option<(&'a str, usize)> {
+    let mut others = history.other_topics().into_iter();
+    others.find(|&(_, count)| report.lost > 0 && (report.lost..report.lost + report.outputs / 2).contains(&count))
 }
 
 fn untested(history: &History) -> Vec<String> {
@@ -112,79 +121,15 @@ fn untested(history: &History) -> Vec<String> {
     let faults = by_reason
         .iter()
         .map(|(reason, faults)| format!("{} ({reason})", faults.join(", ")));
-    let always =
-        "several instances at once, malformed inputs, the contents of outputs, and effects outside the output topic";
+    let always = if history.route.has_sink {
+        "failures of the sink, the order of its rows, malformed inputs, and the contents of outputs"
+    } else {
+        "malformed inputs, the contents of outputs, and effects outside the output topic (see --sink)"
+    };
     faults
         .chain(history.limits.clone())
         .chain([always.to_owned()])
         .collect()
-}
-
-/// The outputs that name an input, each with the input's id.
-fn matched(history: &History) -> impl Iterator<Item = (usize, &Output)> {
-    let outputs = history.outputs.iter();
-    outputs.filter_map(|output| Some((output.input.filter(|&id| id < history.inputs.len())?, output)))
-}
-
-fn expected(history: &History, input: usize) -> usize {
-    let baseline = history.baseline.as_ref();
-    baseline.map_or(1, |counts| counts.get(&input).copied().unwrap_or(0))
-}
-
-/// A loss becomes visible when the program goes on to a later input of the same partition.
-fn lost(history: &History, arrivals: &[Vec<u64>]) -> Vec<Anomaly> {
-    let mut passed_at = BTreeMap::<i32, u64>::new();
-    let mut lost = Vec::new();
-    for (id, (input, arrived)) in history.inputs.iter().zip(arrivals).enumerate().rev() {
-        if history.due.contains(&id) && !history.aborted.contains(&id) && arrived.len() < expected(history, id) {
-            let passed = passed_at.get(&input.partition).copied();
-            lost.push(Anomaly {
-                kind: Kind::Lost,
-                input: id,
-                at_ms: passed.unwrap_or(0).max(input.at_ms),
-            });
-        }
-        if let Some(&first) = arrived.first() {
-            let passed = passed_at.entry(input.partition).or_insert(first);
-            *passed = first.min(*passed);
-        }
-    }
-    lost
-}
-
-fn repeated(history: &History, arrivals: &[Vec<u64>]) -> Vec<Anomaly> {
-    let surplus = arrivals.iter().enumerate().filter_map(|(id, arrived)| {
-        Some(Anomaly {
-            kind: Kind::Repeated,
-            input: id,
-            at_ms: *arrived.get(expected(history, id).max(1))?,
-        })
-    });
-    surplus.collect()
-}
-
-/// Only an input's first output counts: a repeat always comes after later inputs.
-fn reordered(history: &History, order: Order) -> Vec<Anomaly> {
-    let mut is_seen = vec![false; history.inputs.len()];
-    let mut latest = BTreeMap::new();
-    let mut reordered = Vec::new();
-    for (id, output) in matched(history) {
-        if std::mem::replace(&mut is_seen[id], true) {
-            continue;
-        }
-        let input = &history.inputs[id];
-        let key = (order == Order::Key).then_some(input.key);
-        let latest = latest.entry((input.partition, key, output.partition)).or_insert(id);
-        if id < *latest {
-            reordered.push(Anomaly {
-                kind: Kind::Reordered,
-                input: id,
-                at_ms: output.at_ms,
-            });
-        }
-        *latest = id.max(*latest);
-    }
-    reordered
 }
 
 /// One finding for each kind of anomaly after each fault.
@@ -197,7 +142,7 @@ fn findings(history: &History, anomalies: &[Anomaly], expectation: Expectation) 
         let finding = grouped.entry((blamed, anomaly.kind)).or_insert_with(|| Finding {
             kind: anomaly.kind,
             inputs: Vec::new(),
-            allowed: expectation.allows(anomaly.kind, blamed.map(|(_, &fault)| fault)),
+            allowed: expectation.allows(anomaly.kind, blamed.map(|(_, &fault)| fault), history.instances),
             at_ms: anomaly.at_ms,
             fault: blamed.map(|(_, &fault)| fault),
         });
@@ -211,6 +156,12 @@ fn findings(history: &History, anomalies: &[Anomaly], expectation: Expectation) 
 }
 
 fn conclude(history: &History, report: &Report) -> (Verdict, String) {
+    if let Some(error) = &history.error {
+        return (Verdict::Inconclusive, format!("The check could not finish: {error}."));
+    }
+    if let Some(reason) = &history.unsupported {
+        return (Verdict::Inconclusive, reason.clone());
+    }
     let example = history.unmatched_example.as_deref().unwrap_or("unknown");
     if report.unmatched == report.outputs {
         let reason = match (&history.stall, report.outputs) {
@@ -221,9 +172,13 @@ fn conclude(history: &History, report: &Report) -> (Verdict, String) {
         return (Verdict::Inconclusive, reason);
     }
     let faults = history.timeline.iter().filter(|entry| entry.fault.is_some()).count();
-    let (guarantee, counts) = (report.guarantee, counts(report));
-    let lacks_baseline = |(id, _): (usize, _)| expected(history, id) == 0;
-    if matched(history).any(lacks_baseline) {
+    let (guarantee, counts) = (report.guarantee, counts(history, report));
+    let lacks_baseline = |(id, _): (usize, _)| history.expected(id) == 0;
+    if history
+        .matched()
+        .filter(|(_, output)| !output.is_dead_letter())
+        .any(lacks_baseline)
+    {
         let reason =
             "Some inputs had an output only the first time they were sent, so --baseline does not suit this program.";
         (Verdict::Inconclusive, reason.to_owned())
@@ -254,29 +209,51 @@ fn conclude(history: &History, report: &Report) -> (Verdict, String) {
     }
 }
 
-fn counts(report: &Report) -> String {
-    let aborted = report.findings.iter().filter(|finding| finding.kind == Kind::Aborted);
-    let aborted = match aborted.map(|finding| finding.inputs.len()).sum::<usize>() {
-        0 => String::new(),
-        count => format!(" It processed {} of aborted transactions.", counted(count, "input")),
+fn counts(history: &History, report: &Report) -> String {
+    let count = |kind| {
+        let findings = report.findings.iter().filter(|finding| finding.kind == kind);
+        findings.map(|finding| finding.inputs.len()).sum()
     };
-    format!(
-        "Of {}, the program lost {}, repeated {} and reordered {}.{aborted}",
+    let mut text = format!(
+        "Of {}, the program lost {}, repeated {} and reordered {}.",
         counted(report.inputs, "input"),
         report.lost,
         report.repeated,
         report.reordered
-    )
+    );
+    for (verb, count, rest) in [
+        ("committed", count(Kind::EarlyCommit), "before writing the output"),
+        ("sent", dead_letters(history), "to a dead-letter topic"),
+        ("processed", count(Kind::Aborted), "of aborted transactions"),
+    ] {
+        if count > 0 {
+            text += &format!(" It {verb} {} {rest}.", counted(count, "input"));
+        }
+    }
+    text
 }
 
-/// A program that breaks the guarantee without any fault probably does so on purpose.
-fn advice(history: &History, report: &Report) -> &'static str {
-    let mut findings = report.findings.iter();
-    let unprovoked = findings.find(|finding| !finding.allowed && finding.fault.is_none());
-    match unprovoked.map(|finding| finding.kind) {
-        Some(Kind::Reordered) => " If it reorders records on purpose, add --keys or --any-order.",
-        Some(_) if history.baseline.is_none() => " If it drops or multiplies records on purpose, add --baseline.",
-        _ => "",
+/// Names a flag that the program may need. A program that breaks the guarantee without any fault may do so on purpose.
+fn advice(history: &History, report: &Report) -> String {
+    if let Some((topic, count)) = unnamed_dead_letters(history, report) {
+        let records = counted(count, "record");
+        return format!(" It also wrote {records} to {topic}. If these are dead letters, add --dead-letter {topic}.");
+    }
+    let broken = report.findings.iter().filter(|finding| !finding.allowed);
+    let mut observed = broken.filter(|finding| finding.kind != Kind::EarlyCommit).peekable();
+    if observed.peek().is_none() {
+        return " A crash after such a commit loses the input. If the program keeps unfinished inputs elsewhere, add \
+                --allow-early-commits."
+            .to_owned();
+    }
+    let may_filter = history.baseline.is_none() && !history.route.has_sink;
+    match observed
+        .find(|finding| finding.fault.is_none())
+        .map(|finding| finding.kind)
+    {
+        Some(Kind::Reordered) => " If it reorders records on purpose, add --keys or --any-order.".to_owned(),
+        Some(_) if may_filter => " If it drops or multiplies records on purpose, add --baseline.".to_owned(),
+        _ => String::new(),
     }
 }
 

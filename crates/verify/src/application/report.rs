@@ -9,13 +9,22 @@ use super::{Cause, Entry, Fault, Guarantee};
 const RANGES_MAX: usize = 5;
 
 /// The object that `klamm check -o json` prints. [`Report`] is exhaustive in the testkit, so it cannot gain fields.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Judgement {
     #[serde(flatten)]
     pub report: Report,
     pub causes: Vec<Cause>,
     /// The cases about which the verdict says nothing.
     pub untested: Vec<String>,
+    /// The number of inputs that were committed first, and got their output later.
+    pub early_commits: usize,
+    /// The number of inputs with a dead letter.
+    pub dead_letters: usize,
+    /// How many instances of the program ran at once.
+    pub instances: usize,
+    /// Why the check itself could not finish. The verdict is then inconclusive.
+    pub error: Option<String>,
 }
 
 /// The result of a check.
@@ -29,7 +38,7 @@ pub struct Report {
     pub seed: u64,
     /// The number of records in the input topic.
     pub inputs: usize,
-    /// The number of committed records in the output topic.
+    /// The number of committed records in the output topic, rows in the sink, and dead letters.
     pub outputs: usize,
     /// The number of inputs with too few outputs.
     pub lost: usize,
@@ -73,28 +82,25 @@ pub struct Finding {
 
 /// What happened to an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 pub enum Kind {
     Lost,
     Repeated,
     Reordered,
     /// The input got an output although its transaction was aborted.
     Aborted,
+    /// The input was committed before its output was acknowledged, so a crash in between would have lost it.
+    EarlyCommit,
 }
 
 impl Judgement {
     /// Appends the causes and the untested cases to the report's text.
-    pub(super) fn new(mut report: Report, causes: Vec<Cause>, untested: Vec<String>) -> Judgement {
-        for Cause { cause, remedy } in &causes {
-            report.text += &format!("\n\nLikely cause: {cause}\nRemedy: {remedy}");
+    pub(super) fn explain(&mut self) {
+        for Cause { cause, remedy } in &self.causes {
+            self.report.text += &format!("\n\nCause: {cause}\nRemedy: {remedy}");
         }
-        if report.verdict != Verdict::Inconclusive {
-            report.text += &format!("\n\nNot tested:\n  {}", untested.join("\n  "));
-        }
-        Judgement {
-            report,
-            causes,
-            untested,
+        if self.report.verdict != Verdict::Inconclusive {
+            self.report.text += &format!("\n\nNot tested:\n  {}", self.untested.join("\n  "));
         }
     }
 }
@@ -133,6 +139,7 @@ impl Finding {
             Kind::Repeated => ("repeated", "input"),
             Kind::Reordered => ("reordered", "input"),
             Kind::Aborted => ("processed", "aborted input"),
+            Kind::EarlyCommit => ("committed", "unfinished input"),
         };
         let (inputs, ids) = (counted(self.inputs.len(), noun), ranges(&self.inputs));
         let cause = match self.fault {

@@ -51,11 +51,15 @@ pub enum Fault {
     TimeOutTransaction,
     /// Some inputs belong to an aborted transaction.
     AbortInputs,
+    /// Single writes wait while the others succeed, which invites a commit past an unfinished input.
+    DelayWrite,
+    /// One of several instances is killed. The others take over its partitions, and give them back to its successor.
+    KillInstance,
 }
 
 impl Fault {
     /// All faults. New faults go last, so that `--faults` keeps its meaning.
-    pub const ALL: [Fault; 21] = [
+    pub const ALL: [Fault; 23] = [
         Fault::KillBeforeWrite,
         Fault::KillBeforeCommit,
         Fault::LoseAck,
@@ -77,6 +81,8 @@ impl Fault {
         Fault::ExpireSession,
         Fault::TimeOutTransaction,
         Fault::AbortInputs,
+        Fault::DelayWrite,
+        Fault::KillInstance,
     ];
 }
 
@@ -104,6 +110,8 @@ impl fmt::Display for Fault {
             Fault::ExpireSession => "expire-session",
             Fault::TimeOutTransaction => "time-out-transaction",
             Fault::AbortInputs => "abort-inputs",
+            Fault::DelayWrite => "delay-write",
+            Fault::KillInstance => "kill-instance",
         })
     }
 }
@@ -131,6 +139,13 @@ impl Step {
     pub fn choose<'a, T>(&self, candidates: &'a [T]) -> Option<&'a T> {
         candidates.get(self.choice.checked_rem(candidates.len())?)
     }
+}
+
+/// The partition of the inputs with this key number. No client's partitioner agrees with it, so an outage of one output
+/// partition leaves gaps in every input partition. Each block of `partitions` keys covers all partitions.
+pub fn input_partition(key: usize, partitions: usize) -> i32 {
+    let rotation = StdRng::seed_from_u64((key / partitions) as u64).random_range(0..partitions);
+    i32::try_from((key + rotation) % partitions).expect("partitions are numbered with an i32")
 }
 
 /// A schedule of `count` steps. The faults take turns, so that a short schedule has the first ones of `faults`.

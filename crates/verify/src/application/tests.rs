@@ -5,9 +5,12 @@ use klamm_client::{ConsumerRecord, Header, LeaderEpoch, Offset, PartitionId, Tim
 
 use super::*;
 
+mod commits;
+
 const EXACTLY_ONCE: Expectation = Expectation {
     guarantee: Guarantee::ExactlyOnce,
     order: Order::Partition,
+    allows_early_commits: false,
 };
 
 /// Six inputs in one partition, with two keys. The program writes `outputs` at 100 ms, 200 ms and so on. An
@@ -15,12 +18,16 @@ const EXACTLY_ONCE: Expectation = Expectation {
 fn history(outputs: &[usize]) -> History {
     let input = |id: usize| Input {
         partition: 0,
+        offset: id as i64,
         key: id % 2,
         at_ms: 0,
     };
     let output = |(number, &id): (u64, &usize)| Output {
         input: Some(id),
+        destination: Destination::Topic,
         partition: 0,
+        offset: number as i64 - 1,
+        absent_at: 0,
         at_ms: number * 100,
     };
     let entry = |at_ms, fault: Fault| Entry {
@@ -30,6 +37,11 @@ fn history(outputs: &[usize]) -> History {
     };
     History {
         seed: 7,
+        route: Route {
+            input: "in".to_owned(),
+            output: Some("out".to_owned()),
+            ..Route::default()
+        },
         inputs: (0..6).map(input).collect(),
         due: 0..6,
         outputs: (1..).zip(outputs).map(output).collect(),
@@ -82,7 +94,16 @@ fn a_guarantee_allows_only_its_own_kind_of_anomaly() {
         (Guarantee::ExactlyOnce, Order::Partition, [false, false, false]),
         (Guarantee::ExactlyOnce, Order::Any, [false, false, true]),
     ] {
-        let reports = planted.map(|outputs| judge(&history(outputs), Expectation { guarantee, order }));
+        let reports = planted.map(|outputs| {
+            judge(
+                &history(outputs),
+                Expectation {
+                    guarantee,
+                    order,
+                    ..EXACTLY_ONCE
+                },
+            )
+        });
         assert!(reports.iter().all(|report| report.findings.len() == 1));
         assert_eq!(reports.map(|report| report.verdict == Verdict::Passed), expected);
     }
@@ -197,7 +218,7 @@ fn the_report_is_a_timeline_and_survives_json() {
 FAILED (--guarantee exactly-once --seed 7)
 Of 6 inputs, the program lost 2, repeated 1 and reordered 0.
 
-Likely cause: ";
+Not tested:";
     assert!(report.text.starts_with(expected), "{}", report.text);
     let json = serde_json::to_string(&report).unwrap();
     assert_eq!(serde_json::from_str::<Report>(&json).unwrap(), report);
@@ -234,6 +255,25 @@ fn an_output_names_its_input_in_the_key_a_header_or_a_field() {
     );
     for wrong in ["", "value", "header:", "json:", "json:a..b", "key:a"] {
         assert!(wrong.parse::<IdSource>().is_err(), "{wrong}");
+    }
+}
+
+#[test]
+fn a_listing_has_one_id_on_each_line() {
+    let parse = |text: &str| parse_listing(text.as_bytes(), &IdSource::Key, 9);
+    assert_eq!(parse(" 1\r\n\nord-2\n{\"id\": 1}"), Ok([(1, 2), (2, 1)].into()));
+    assert_eq!(parse("9"), Err(ListingError::NotSent(9)));
+    for line in ["id", "(2 rows)", "1|2", "-1"] {
+        assert_eq!(parse(line), Err(ListingError::NoId(line.to_owned())));
+    }
+}
+
+#[test]
+fn the_inputs_of_each_partition_spread_over_all_output_partitions() {
+    let by_hash = |key: usize| klamm_client::partition_for_key(key.to_string().as_bytes(), 3);
+    for partitioner in [by_hash, |key| key % 3] {
+        let pairs = (0..100).map(|key| (input_partition(key, 3), partitioner(key)));
+        assert_eq!(std::collections::BTreeSet::from_iter(pairs).len(), 9);
     }
 }
 

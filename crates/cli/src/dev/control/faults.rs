@@ -1,13 +1,16 @@
-//! The operations on request faults, and the abort of open transactions.
+//! The operations on request faults and the trace, and the abort of open transactions.
 
 use klamm_client::admin::{TransactionDescription, TransactionState};
 use klamm_client::{Client, ErrorCode};
-use klamm_control::{Aborted, AnyFault, ClearFaults, Code, Faults, InjectedFault, Problem, WaitForFault};
+use klamm_control::{
+    Aborted, AnyFault, ClearFaults, Code, Faults, InjectedFault, Problem, ReadTrace, Trace, WaitForFault,
+};
 use klamm_types::counted;
 use klamm_wire::EndTxnRequest;
 
 use super::kafka::{accept, problem, retry};
 use super::{Dev, Wait};
+use crate::dev::trace::Tracer;
 
 /// From this version on, EndTxn raises the producer's epoch, as a timeout does.
 const END_WITH_NEW_EPOCH: i16 = 5;
@@ -22,14 +25,39 @@ impl Dev {
             self.note(&format!("inject fault {} ({})", injected.id, injected.fault));
             Ok::<_, Problem>(injected)
         })?;
-        let version = faults.watch().borrow().version;
+        self.await_watch(&format!("fault {}", injected.id), wait).await;
+        Ok(injected)
+    }
+
+    /// Waits until every node reports the requests that the rules need now.
+    async fn await_watch(&self, purpose: &str, wait: &Wait) {
+        let version = self.nodes.shared.faults.watch().borrow().version;
         for (node, process) in self.nodes.all() {
             while !process.watches(version) {
-                wait.pause(format!("node {} has not confirmed fault {}", node.id, injected.id))
+                wait.pause(format!("node {} has not confirmed {purpose}", node.id))
                     .await;
             }
         }
-        Ok(injected)
+    }
+
+    pub(super) async fn replace_tracer(&self, tracer: Option<Tracer>, wait: &Wait) {
+        self.nodes.shared.faults.with(|rules| rules.tracer = tracer);
+        self.await_watch("the change of the trace", wait).await;
+    }
+
+    pub(super) async fn read_trace(&self, wanted: ReadTrace, wait: &Wait) -> Result<Trace, Problem> {
+        let faults = &self.nodes.shared.faults;
+        wait.note("the trace has no new entry");
+        loop {
+            let traced = faults.traced.notified();
+            let entries = faults.with(|rules| Some(rules.tracer.as_ref()?.after(wanted.after)));
+            let entries =
+                entries.ok_or_else(|| Code::Refused.because("no trace is running; send start-trace first"))?;
+            if !wanted.wait || !entries.is_empty() {
+                return Ok(Trace { entries });
+            }
+            traced.await;
+        }
     }
 
     pub(super) fn faults(&self) -> Faults {

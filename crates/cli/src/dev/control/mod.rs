@@ -26,6 +26,7 @@ use subtle::ConstantTimeEq;
 use tokio::sync::Notify;
 
 use super::nodes::Nodes;
+use super::trace::Tracer;
 use crate::failure::Failure;
 pub use groups::{Positions, positions};
 pub use wait::Wait;
@@ -144,6 +145,13 @@ impl Dev {
             "inject" => reply(self.inject(parse(request)?, wait).await?),
             "wait-for-fault" => reply(self.wait_for_fault(parse(request)?, wait).await?),
             "clear-faults" => reply(self.clear_faults(parse(request)?)?),
+            "read-trace" => reply(self.read_trace(parse(request)?, wait).await?),
+            "start-trace" | "stop-trace" => {
+                let nothing: Nothing = parse(request)?;
+                let tracer = (operation == "start-trace").then(Tracer::default);
+                self.replace_tracer(tracer, wait).await;
+                reply(nothing)
+            }
             "events" => {
                 let EventsAfter { after } = parse(request)?;
                 let events = self.nodes.shared.events.select(|event| event.id > after);

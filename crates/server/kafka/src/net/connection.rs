@@ -285,7 +285,8 @@ impl Connection {
         request.oversize_bytes = frame.oversize_bytes;
         request.entries_max = self.client.shared.settings.request_entries_max;
         request.account = Account::for_request(&self.client, request.key, request.client_id());
-        if request.key == ApiKey::Produce && !self.update_pause() {
+        // Requests in flight are not polled while a fault delays a write, so their responses must go out first.
+        if request.key == ApiKey::Produce && !self.update_pause() && !Watched::may_delay(&request) {
             self.start_produce(request).await?;
         } else {
             self.held = Some(Held::Turn(request, served));

@@ -3,9 +3,12 @@
 //! This module only applies faults. A [`FaultSource`] chooses them, and only the nodes that `klamm dev` starts install
 //! one. Without a source, a request costs one look at a static.
 
+mod offsets;
 mod refusal;
 mod summary;
 
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use futures_util::FutureExt;
@@ -25,6 +28,7 @@ use summary::Summary;
 const END_WITH_NEW_EPOCH: i16 = 5;
 
 static SOURCE: OnceLock<Box<dyn FaultSource>> = OnceLock::new();
+static NEXT_REQUEST: AtomicU64 = AtomicU64::new(0);
 
 /// Chooses the faults of requests.
 pub trait FaultSource: Send + Sync {
@@ -48,7 +52,7 @@ pub enum FaultStage {
     After,
 }
 
-/// The parts of a request by which a fault selects it.
+/// The parts of a request by which a fault selects it, and which the trace records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultSubject {
     pub api_key: i16,
@@ -66,6 +70,12 @@ pub struct FaultSubject {
     pub member: Option<String>,
     /// Whether the request would commit an open transaction.
     pub commits: bool,
+    /// Identifies the request in the whole cluster.
+    pub request: String,
+    /// The id and epoch of an idempotent or transactional producer.
+    pub producer: Option<(i64, i16)>,
+    /// The topics, partitions and offsets that the request commits, accepts or has written.
+    pub records: Vec<(String, i32, Range<i64>)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,6 +100,13 @@ pub(super) struct Watched {
 }
 
 impl Watched {
+    pub fn may_delay(request: &Request) -> bool {
+        let source = SOURCE.get();
+        source.is_some_and(|source| {
+            source.watches(FaultStage::Before, request.key, request.client_id().unwrap_or_default())
+        })
+    }
+
     pub fn of(client: &Arc<Client>, request: &Request) -> Option<Box<Watched>> {
         let source = SOURCE.get()?.as_ref();
         let watches = |stage| source.watches(stage, request.key, request.client_id().unwrap_or_default());
@@ -98,6 +115,11 @@ impl Watched {
         }
         let mut summary = Summary::of(request, &client.image())?;
         summary.subject.peer = client.peer.to_string();
+        summary.subject.request = format!(
+            "{}-{}",
+            std::process::id(),
+            NEXT_REQUEST.fetch_add(1, Ordering::Relaxed)
+        );
         Some(Box::new(Watched {
             source,
             client: client.clone(),
@@ -106,7 +128,7 @@ impl Watched {
     }
 
     /// Takes the place of [`dispatch::start_produce`].
-    pub fn start_produce(self: Box<Self>, request: Request) -> BoxFuture<'static, Result<Started, RequestError>> {
+    pub fn start_produce(mut self: Box<Self>, request: Request) -> BoxFuture<'static, Result<Started, RequestError>> {
         Box::pin(async move {
             let replacement = match self.choose(FaultStage::Before).await {
                 Some(FaultEffect::Fail(code)) => {
@@ -145,7 +167,8 @@ impl Watched {
                 (Some(effect), Some(open)) => self.abort(effect, *open).await,
                 _ => {}
             }
-            self.after(perform(request).await).await
+            let answer = perform(request).await;
+            self.after(answer).await
         })
     }
 
@@ -158,9 +181,15 @@ impl Watched {
         }
     }
 
-    async fn after(&self, answer: Answer) -> Answer {
-        if !matches!(&answer, Ok(Reply::Frame(_, errors)) if errors.names().is_none()) {
-            return answer;
+    async fn after(&mut self, answer: Answer) -> Answer {
+        match &answer {
+            Err(_) => return answer,
+            Ok(Reply::Frame(_, errors)) if errors.names().is_some() => return answer,
+            Ok(Reply::Frame(response, _)) if self.summary.key == ApiKey::Produce => {
+                offsets::note_written(&mut self.summary, response);
+                self.summary.name_topics(&self.client.image());
+            }
+            Ok(_) => {}
         }
         match self.choose(FaultStage::After).await {
             Some(FaultEffect::Fail(code)) => refusal::replacing(&self.summary, answer?, code),

@@ -20,7 +20,7 @@ use crate::metrics::Errors;
 use crate::net::request::{Answer, Reply, RequestError};
 
 /// The length that precedes a response.
-const LENGTH_BYTES: usize = 4;
+pub(super) const LENGTH_BYTES: usize = 4;
 
 /// Fills the fields that are not listed with their defaults.
 macro_rules! message {

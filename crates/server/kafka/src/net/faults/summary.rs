@@ -1,5 +1,7 @@
 //! Extracts a request's topics, groups and transactional ids, and the fields that an error response must echo.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use klamm_coordinator::Producer;
 use klamm_metadata::Image;
@@ -8,6 +10,7 @@ use klamm_types::{ProducerEpoch, ProducerId, TopicId, Uuid};
 use klamm_wire::{self as wire, ApiKey, Decode};
 
 use super::FaultSubject;
+use super::offsets::accepted;
 use crate::net::request::Request;
 use crate::topics::TopicKey;
 
@@ -40,6 +43,8 @@ pub(super) struct Topic {
     pub partitions: Vec<i32>,
     /// Produce: each partition's batch.
     pub batches: Vec<(i32, BatchHeader)>,
+    /// The partitions and offsets that the request commits, accepts or has written.
+    pub records: Vec<(i32, Range<i64>)>,
 }
 
 impl Topic {
@@ -49,6 +54,7 @@ impl Topic {
             id,
             partitions: partitions.into_iter().collect(),
             batches: Vec::new(),
+            records: Vec::new(),
         }
     }
 
@@ -83,16 +89,24 @@ impl Summary {
             is_incremental_fetch: false,
         };
         summary.read_of_topics(&request.body())?;
+        summary.name_topics(image);
+        Some(summary)
+    }
+
+    /// Copies the topics into the subject, which knows them only by name.
+    pub fn name_topics(&mut self, image: &Image) {
         let name = |topic: &Topic| match topic.key() {
             TopicKey::Name(name) => Some(name.to_owned()),
             TopicKey::Id(id) => Some(image.live_topic(TopicId(id))?.name.to_string()),
         };
-        let named = summary
-            .topics
-            .iter()
-            .filter_map(|topic| Some((name(topic)?, topic.partitions.clone())));
-        (summary.subject.topics, summary.subject.partitions) = named.unzip();
-        Some(summary)
+        let named = self.topics.iter().filter_map(|topic| Some((name(topic)?, topic)));
+        let records = named.clone().flat_map(|(name, topic)| {
+            let records = topic.records.iter().cloned();
+            records.map(move |(partition, offsets)| (name.clone(), partition, offsets))
+        });
+        self.subject.records = records.collect();
+        (self.subject.topics, self.subject.partitions) =
+            named.map(|(name, topic)| (name, topic.partitions.clone())).unzip();
     }
 
     fn decode<'a, M: Decode<'a>>(&self, body: &'a Bytes) -> Option<M> {
@@ -116,6 +130,9 @@ impl Summary {
                         ..Topic::new(topic.name, topic.topic_id, data.map(|data| data.index))
                     });
                 }
+                let mut batches = self.topics.iter().flat_map(|topic| &topic.batches);
+                let idempotent = batches.find(|(_, header)| header.has_producer_id());
+                self.subject.producer = idempotent.map(|(_, header)| (header.producer_id.0, header.producer_epoch.0));
             }
             ApiKey::Fetch => {
                 let asked: wire::FetchRequest<'_> = self.decode(body)?;
@@ -157,7 +174,11 @@ impl Summary {
                 self.group(asked.group_id);
                 for topic in &asked.topics {
                     let partitions = topic.partitions.iter().map(|one| one.partition_index);
-                    self.topics.push(Topic::new(topic.name, topic.topic_id, partitions));
+                    let ends = topic.partitions.iter();
+                    self.topics.push(Topic {
+                        records: ends.map(|one| (one.partition_index, 0..one.committed_offset)).collect(),
+                        ..Topic::new(topic.name, topic.topic_id, partitions)
+                    });
                 }
                 self.topics.first()?;
             }
@@ -167,9 +188,14 @@ impl Summary {
                 self.transaction(Some(asked.transactional_id));
                 for topic in &asked.topics {
                     let partitions = topic.partitions.iter().map(|one| one.partition_index);
-                    self.topics.push(Topic::new(topic.name, topic.topic_id, partitions));
+                    let ends = topic.partitions.iter();
+                    self.topics.push(Topic {
+                        records: ends.map(|one| (one.partition_index, 0..one.committed_offset)).collect(),
+                        ..Topic::new(topic.name, topic.topic_id, partitions)
+                    });
                 }
                 self.topics.first()?;
+                self.subject.producer = Some((asked.producer_id, asked.producer_epoch));
             }
             ApiKey::OffsetFetch => {
                 let asked: wire::OffsetFetchRequest<'_> = self.decode(body)?;
@@ -186,14 +212,33 @@ impl Summary {
                     }
                 }
             }
-            ApiKey::ShareFetch => self.group(self.decode::<wire::ShareFetchRequest<'_>>(body)?.group_id?),
-            ApiKey::ShareAcknowledge => {
-                let asked: wire::ShareAcknowledgeRequest<'_> = self.decode(body)?;
+            _ => return self.read_of_acknowledgements(body),
+        }
+        Some(())
+    }
+
+    fn read_of_acknowledgements(&mut self, body: &Bytes) -> Option<()> {
+        macro_rules! read {
+            ($request:ident) => {{
+                let asked: wire::$request<'_> = self.decode(body)?;
                 self.group(asked.group_id?);
-                for topic in &asked.topics {
-                    self.topics.push(Topic::new("", topic.topic_id, []));
+                for listed in &asked.topics {
+                    let mut topic = Topic::new("", listed.topic_id, []);
+                    for partition in &listed.partitions {
+                        for batch in &partition.acknowledgement_batches {
+                            let offsets = batch.first_offset..batch.last_offset.saturating_add(1);
+                            for range in accepted(offsets, &batch.acknowledge_types) {
+                                topic.records.push((partition.partition_index, range));
+                            }
+                        }
+                    }
+                    self.topics.push(topic);
                 }
-            }
+            }};
+        }
+        match self.key {
+            ApiKey::ShareFetch => read!(ShareFetchRequest),
+            ApiKey::ShareAcknowledge => read!(ShareAcknowledgeRequest),
             _ => return self.read_of_members(body),
         }
         Some(())
@@ -259,6 +304,7 @@ impl Summary {
             ApiKey::EndTxn => {
                 let asked: wire::EndTxnRequest<'_> = self.decode(body)?;
                 self.transaction(Some(asked.transactional_id));
+                self.subject.producer = Some((asked.producer_id, asked.producer_epoch));
                 self.committer = asked.committed.then_some(Producer {
                     id: ProducerId(asked.producer_id),
                     epoch: ProducerEpoch(asked.producer_epoch),
