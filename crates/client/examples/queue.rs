@@ -11,7 +11,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::bail;
-use klamm_client::{AcknowledgeError, Client, QueueConfig, QueueDelivery};
+use klamm_client::{AcknowledgeError, Client, QueueDelivery};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -38,15 +38,14 @@ async fn main() -> anyhow::Result<()> {
         bail!("usage: queue BOOTSTRAP TOPIC GROUP");
     };
     let client = Client::builder(bootstrap).connect().await?;
-    let mut config = QueueConfig::new(group);
     // The jobs are slow, so leave waiting records to other workers.
-    config.prefetch_records_max = 1;
-    let mut queue = client.queue_consumer([topic], config)?;
+    let mut queue = client.queue_consumer_builder(group).prefetch_records_max(1).build();
+    queue.subscribe([topic.as_str()])?;
     let (mut jobs, mut stop) = (JoinSet::new(), pin!(tokio::signal::ctrl_c()));
     loop {
         tokio::select! {
             _ = &mut stop => break,
-            received = queue.receive(), if jobs.len() < JOBS_MAX => match received {
+            received = queue.recv(), if jobs.len() < JOBS_MAX => match received {
                 Ok(delivery) => drop(jobs.spawn(run_job(delivery))),
                 Err(error) if error.is_retriable() => eprintln!("no jobs for now: {error}"),
                 Err(error) => return Err(error.into()),

@@ -6,15 +6,16 @@
 //!
 //! The manual's page "Writing applications" shows the same code. `queue.rs` runs slow jobs concurrently.
 
-use klamm_client::{Client, QueueConfig};
+use klamm_client::Client;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let bootstrap = std::env::args().nth(1).ok_or("expected bootstrap servers")?;
     let client = Client::builder(bootstrap).connect().await?;
-    let mut queue = client.queue_consumer(["jobs"], QueueConfig::new("workers"))?;
+    let mut queue = client.queue_consumer_builder("workers").build();
+    queue.subscribe(["jobs"])?;
     loop {
-        let job = match queue.receive().await {
+        let job = match queue.recv().await {
             Err(error) if error.is_retriable() => continue,
             received => received?,
         };

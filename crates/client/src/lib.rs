@@ -84,7 +84,10 @@ pub use net::address::HostPort;
 pub use net::connector::{ByteStream, Connecting, Connector};
 pub use producer::*;
 pub use properties::Properties;
-pub use queue::{AcknowledgeError, AcquireMode, Confirmation, QueueConfig, QueueConsumer, QueueDelivery, QueueError};
+pub use queue::{
+    AcknowledgeError, AcquireMode, Confirmation, QueueConfig, QueueConsumer, QueueConsumerBuilder, QueueDelivery,
+    QueueError,
+};
 #[doc(hidden)]
 pub use raw::{RawConnection, RawReply};
 pub use security::{PropertiesError, Security, TokenEndpoint, TokenSource};

@@ -60,6 +60,8 @@ pub struct QueueStatistics {
     pub deliveries: u64,
     /// The deliveries that were not a record's first attempt.
     pub redeliveries: u64,
-    /// The records that are locked for this consumer and wait for `receive`.
+    /// The records that are locked for this consumer and wait for `recv`.
     pub buffered_records: usize,
+    /// The acknowledgements and renewals of deliveries that were not confirmed.
+    pub failed_acknowledgements: u64,
 }

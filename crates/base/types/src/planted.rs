@@ -173,6 +173,8 @@ bugs! {
     UnblockBeforeDeadLetter "unblock-before-dead-letter";
     /// Sharing: a new leader delivers failed records without their backoff.
     SkipBackoffOnLoad "skip-backoff-on-load";
+    /// Sharing: a member that holds a record's last attempt acquires further records.
+    FetchBesideLastAttempt "fetch-beside-last-attempt";
     /// Streams groups: a task becomes active on a member before its former owner has released it.
     GrantHeldTask "grant-held-task";
     /// Streams groups: a member gets a task of which another thread of its process still holds a copy.

@@ -9,8 +9,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use self::tables::{CLIENT, CONSUMER, PRODUCER};
-use crate::{ClientBuilder, ConsumerBuilder, ProducerBuilder, PropertiesError, Security};
+use self::tables::{CLIENT, CONSUMER, PRODUCER, QUEUE};
+use crate::{ClientBuilder, ConsumerBuilder, ProducerBuilder, PropertiesError, QueueConsumerBuilder, Security};
 
 /// Settings under the names of Java's client and librdkafka. One set can configure a client, its producers and its
 /// consumers: each builder takes its own settings. [`ClientBuilder::from_properties`] logs a warning with the names that
@@ -73,6 +73,13 @@ impl Properties {
         self.apply(CONSUMER, builder)
     }
 
+    pub(crate) fn configure_queue(
+        &self,
+        builder: QueueConsumerBuilder,
+    ) -> Result<QueueConsumerBuilder, PropertiesError> {
+        self.apply(QUEUE, builder)
+    }
+
     fn apply<B>(&self, table: &[Row<B>], mut builder: B) -> Result<B, PropertiesError> {
         for (names, effect) in table {
             for &setting in *names {
@@ -93,8 +100,9 @@ impl Properties {
         fn has<B>(table: &[Row<B>], name: &str) -> bool {
             table.iter().any(|(names, _)| names.contains(&name))
         }
-        let is_used =
-            |name: &str| has(CLIENT, name) || has(PRODUCER, name) || has(CONSUMER, name) || Security::knows(name);
+        let is_used = |name: &str| {
+            has(CLIENT, name) || has(PRODUCER, name) || has(CONSUMER, name) || has(QUEUE, name) || Security::knows(name)
+        };
         self.0
             .keys()
             .map(String::as_str)

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use super::{Row, Value};
 use crate::{
-    Acks, Assignor, ClientBuilder, Compression, CompressionLevel, ConsumerBuilder, GroupProtocol, Guarantee,
-    IsolationLevel, KeyHash, OffsetReset, ProducerBuilder, ProducerRecord, PropertiesError, Topic,
+    Acks, AcquireMode, Assignor, ClientBuilder, Compression, CompressionLevel, ConsumerBuilder, GroupProtocol,
+    Guarantee, IsolationLevel, KeyHash, OffsetReset, ProducerBuilder, ProducerRecord, PropertiesError,
+    QueueConsumerBuilder, Topic,
 };
 
 type Outcome<T> = Result<T, PropertiesError>;
@@ -69,6 +70,34 @@ pub(super) const CONSUMER: &[Row<ConsumerBuilder>] = &[
     (&["queued.max.messages.kbytes"], |b, v| Ok(b.buffer_memory(v.kibibytes()?))),
     (&["enable.partition.eof"], partition_eof),
 ];
+
+#[rustfmt::skip]
+pub(super) const QUEUE: &[Row<QueueConsumerBuilder>] = &[
+    (&["group.id"], |b, v| Ok(b.group(v.text))),
+    (&["max.poll.records"], |b, v| Ok(b.prefetch_records_max(v.number()?))),
+    (&["share.acquire.mode"], acquire_mode),
+    (&["share.acknowledgement.mode"], acknowledgement_mode),
+    (&["fetch.max.bytes"], |b, v| Ok(b.fetch_bytes_max(v.number()?))),
+    (&["fetch.max.wait.ms", "fetch.wait.max.ms"], |b, v| Ok(b.fetch_wait_max(v.millis()?))),
+    (&["queued.max.messages.kbytes"], |b, v| Ok(b.buffer_memory(v.kibibytes()?))),
+];
+
+fn acquire_mode(builder: QueueConsumerBuilder, value: Value<'_>) -> Outcome<QueueConsumerBuilder> {
+    let choices = [
+        ("batch_optimized", AcquireMode::BatchOptimized),
+        ("record_limit", AcquireMode::RecordLimit),
+    ];
+    Ok(builder.acquire_mode(value.choice("batch_optimized or record_limit", &choices)?))
+}
+
+/// A program that relies on implicit acknowledgements would release every record.
+fn acknowledgement_mode(builder: QueueConsumerBuilder, value: Value<'_>) -> Outcome<QueueConsumerBuilder> {
+    if value.choice("explicit or implicit", &[("explicit", true), ("implicit", false)])? {
+        Ok(builder)
+    } else {
+        Err(value.unsupported("call accept on each delivery"))
+    }
+}
 
 fn bootstrap(mut builder: ClientBuilder, value: Value<'_>) -> ClientBuilder {
     value.text.clone_into(&mut builder.config.bootstrap);

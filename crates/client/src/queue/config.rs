@@ -1,31 +1,29 @@
 //! The settings of a queue consumer. The start offset, lock duration, delivery limit and isolation level are settings of
 //! the share group, which the cluster stores.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_record::DECOMPRESSED_SIZE_MAX;
 
 use super::error::QueueError;
 
-/// Settings of a [`QueueConsumer`](crate::QueueConsumer). Start with [`QueueConfig::new`] and change what you need.
-///
-/// ```
-/// let mut config = klamm_client::QueueConfig::new("video-encoders");
-/// config.prefetch_records_max = 1;
-/// ```
+/// Settings of a [`QueueConsumer`](crate::QueueConsumer). Prefer
+/// [`Client::queue_consumer_builder`](crate::Client::queue_consumer_builder), which has a method for each of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueConfig {
     /// The share group to join.
     pub group_id: String,
-    /// The most records to acquire ahead of `receive`, from all brokers together. Default 100. The consumer renews
+    /// The most records to acquire ahead of `recv`, from all brokers together. Default 100. The consumer renews
     /// their locks, unless the program has neither received nor acknowledged a record for five minutes. Other members
     /// cannot get these records meanwhile, and a crash costs each of them an attempt, so choose a small number if jobs
     /// are slow.
     pub prefetch_records_max: usize,
     /// Default [`AcquireMode::RecordLimit`].
     pub acquire_mode: AcquireMode,
-    /// Acquire only enough records for this many deliveries, after which `receive` returns
+    /// Acquire only enough records for this many deliveries, after which `recv` returns
     /// [`QueueError::LimitReached`]. Default `None`. Requires [`AcquireMode::RecordLimit`].
     pub deliveries_max: Option<u64>,
     /// The size limit of a fetch response, except for its first batch. The consumer buffers one response per broker.
@@ -65,7 +63,7 @@ impl QueueConfig {
         }
     }
 
-    pub(super) fn check(&self, topics: &[String]) -> Result<(), QueueError> {
+    pub(super) fn check(&self, topics: &BTreeSet<Arc<str>>) -> Result<(), QueueError> {
         let reason = if self.group_id.trim().is_empty() {
             "the group id is empty"
         } else if topics.is_empty() {

@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 use klamm_types::NodeId;
 use tokio::sync::oneshot;
 
-use super::core::{Kind, Outcome, Prefetched};
+use super::core::{Kind, Prefetched};
 use super::error::AcknowledgeError;
+use super::failures::Failed;
 use super::task::Shared;
 use crate::consumer::ConsumerRecord;
 
@@ -108,7 +109,8 @@ impl QueueDelivery {
 
 impl Drop for QueueDelivery {
     fn drop(&mut self) {
-        if !self.is_acknowledged {
+        // A lost lock has already released the record.
+        if !self.is_acknowledged && !self.lock_remaining().is_zero() {
             drop(self.send(Kind::Release));
         }
     }
@@ -125,17 +127,24 @@ impl fmt::Debug for QueueDelivery {
 
 /// Resolves when the cluster has confirmed an acknowledgement, or when the acknowledgement has failed.
 ///
-/// The acknowledgement is sent even if this future is dropped. Acknowledgements share requests, so awaiting several
-/// confirmations together is much faster than awaiting each before the next record.
+/// The acknowledgement is sent even if this future is dropped. A failure is then logged as a warning, at most every ten
+/// seconds, and [`QueueConsumer::close`](crate::QueueConsumer::close) reports a failed accept or reject.
+///
+/// Acknowledgements share requests, so awaiting several confirmations together is much faster than awaiting each before
+/// the next record.
 #[derive(Debug)]
 #[must_use = "await the confirmation, or drop it explicitly if a repeated delivery is acceptable"]
-pub struct Confirmation(oneshot::Receiver<Outcome>);
+pub struct Confirmation(oneshot::Receiver<Result<(), Failed>>);
 
 impl Future for Confirmation {
     type Output = Result<(), AcknowledgeError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let outcome = Pin::new(&mut self.0).poll(context);
-        outcome.map(|outcome| outcome.unwrap_or(Err(AcknowledgeError::UNANSWERED)))
+        outcome.map(|outcome| {
+            outcome
+                .map_err(|_| AcknowledgeError::UNANSWERED)?
+                .map_err(Failed::observe)
+        })
     }
 }

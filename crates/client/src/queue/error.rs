@@ -9,7 +9,7 @@ use klamm_types::ErrorCode;
 use crate::consumer::{Obstacle, TopicPartition};
 use crate::error::RequestError;
 
-/// Why a [`QueueConsumer`](crate::QueueConsumer) could not be created, or delivered no record. An existing consumer stays
+/// Why a [`QueueConsumer`](crate::QueueConsumer) could not subscribe, or delivered no record. An existing consumer stays
 /// usable and keeps trying.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -42,6 +42,10 @@ pub enum QueueError {
     },
     #[error("the consumer has made all the deliveries that deliveries_max allows")]
     LimitReached,
+    #[error("the queue consumer has no topics; call subscribe first")]
+    NotSubscribed,
+    #[error("the library's background threads are unavailable, and the caller has no tokio runtime")]
+    NoRuntime,
 }
 
 impl QueueError {
@@ -55,7 +59,11 @@ impl QueueError {
         match self {
             QueueError::Unavailable { .. } | QueueError::Damaged { .. } => true,
             QueueError::Request(cause) => cause.may_have_had_effect(),
-            QueueError::BadSetting { .. } | QueueError::Refused { .. } | QueueError::LimitReached => false,
+            QueueError::BadSetting { .. }
+            | QueueError::Refused { .. }
+            | QueueError::LimitReached
+            | QueueError::NotSubscribed
+            | QueueError::NoRuntime => false,
         }
     }
 }

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_types::{LeaderEpoch, NodeId, PartitionId, TopicId, Uuid};
+use klamm_types::{LeaderEpoch, Moment, NodeId, PartitionId, TopicId, Uuid};
 use klamm_wire::share_acknowledge_request::{self, AcknowledgePartition, AcknowledgeTopic};
 use klamm_wire::share_fetch_request::{self, FetchPartition, FetchTopic, ForgottenTopic};
 use klamm_wire::share_fetch_response::{NodeEndpoint, PartitionData};
 use klamm_wire::{ApiKey, ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest};
+use parking_lot::Mutex;
 
 use super::config::{AcquireMode, QueueConfig};
 use super::core::{FINAL_EPOCH, Failure, Fetch, Key, Kind, Membership, Range, Request, Response};
@@ -24,14 +25,23 @@ use crate::net::{Connection, Reply};
 const VERSION: i16 = 2;
 /// Short enough to replace a frozen coordinator well within the default session timeout of 45 s.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Brokers never keep an earlier delivery apart, even if it is a record's last.
+const LAST_ATTEMPT_MIN: u16 = 3;
+/// Kafka's default for `share.delivery.count.limit`.
+const DELIVERY_LIMIT_DEFAULT: u16 = 5;
+/// Acquired records wait during the lookup of the delivery limit.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Exchange {
-    pub client: Client,
+    client: Client,
     pub config: QueueConfig,
-    pub topics: Vec<String>,
+    topics: Mutex<BTreeSet<Arc<str>>>,
     /// Keeps `topics` in the client's metadata.
-    pub _interest: Interest,
-    pub member_id: String,
+    interest: Mutex<Interest>,
+    member_id: String,
+    /// The group's delivery limit for brokers that do not send it, and the time of the next lookup.
+    delivery_limit: Mutex<(u16, Moment)>,
 }
 
 impl From<RequestError> for Failure {
@@ -41,6 +51,31 @@ impl From<RequestError> for Failure {
 }
 
 impl Exchange {
+    pub fn new(client: Client, config: QueueConfig) -> Exchange {
+        Exchange {
+            interest: Mutex::new(client.interest()),
+            client,
+            config,
+            topics: Mutex::default(),
+            member_id: Uuid::from_u128(rand::random()).to_string(),
+            delivery_limit: Mutex::new((DELIVERY_LIMIT_DEFAULT, Moment::default())),
+        }
+    }
+
+    pub fn topics(&self) -> BTreeSet<Arc<str>> {
+        self.topics.lock().clone()
+    }
+
+    pub fn subscribe(&self, topics: &BTreeSet<Arc<str>>) {
+        let previous = std::mem::replace(&mut *self.topics.lock(), topics.clone());
+        let mut interest = self.interest.lock();
+        // Fetches return records of the previous topics until the new assignment arrives.
+        interest.retain(|topic| topics.contains(topic) || previous.contains(topic));
+        for topic in topics {
+            interest.add_or_create(topic);
+        }
+    }
+
     pub async fn find_coordinator(&self) -> Result<NodeId, Failure> {
         let ask = |connection: Connection| async move {
             find_coordinator(&connection, &self.config.group_id, self.timeout()).await
@@ -51,13 +86,14 @@ impl Exchange {
     }
 
     pub async fn heartbeat(&self, node: NodeId, epoch: i32) -> Result<Membership, Failure> {
+        let topics = self.topics();
         let request = ShareGroupHeartbeatRequest {
             group_id: &self.config.group_id,
             member_id: &self.member_id,
             member_epoch: epoch,
             rack_id: None,
             // The subscription makes the coordinator repeat the assignment, so a lost response does no harm.
-            subscribed_topic_names: (epoch != FINAL_EPOCH).then(|| self.topics.iter().map(String::as_str).collect()),
+            subscribed_topic_names: (epoch != FINAL_EPOCH).then(|| topics.iter().map(|topic| &**topic).collect()),
         };
         let connection = self.client.connection(node).await?;
         let reply = connection.call(&request, self.timeout().min(HEARTBEAT_TIMEOUT)).await?;
@@ -101,7 +137,35 @@ impl Exchange {
             self.fetch_request(request, fetch),
             self.timeout().saturating_add(fetch.wait_max),
         );
-        self.read_fetch(&connection.call_in(&message, VERSION, timeout).await?)
+        let mut response = self.read_fetch(&connection.call_in(&message, VERSION, timeout).await?)?;
+        if response.last_attempt_from.is_none() && may_have_last_attempt(&response) {
+            response.last_attempt_from = Some(self.look_up_delivery_limit().await.max(LAST_ATTEMPT_MIN));
+        }
+        Ok(response)
+    }
+
+    /// Keeps the previous value if the lookup fails, for example without the permission to describe the group's settings.
+    async fn look_up_delivery_limit(&self) -> u16 {
+        let (known, due) = *self.delivery_limit.lock();
+        if self.client.now() < due {
+            return known;
+        }
+        let admin = self.client.admin();
+        let settings = tokio::time::timeout(LOOKUP_TIMEOUT, admin.describe_group_configs(&self.config.group_id)).await;
+        let mut settings = settings.into_iter().flatten().flatten();
+        let setting = settings.find(|setting| setting.name == "share.delivery.count.limit");
+        let limit = setting
+            .and_then(|setting| setting.value?.parse().ok())
+            .unwrap_or_else(|| {
+                tracing::info!(
+                    group = self.config.group_id,
+                    assumed = known,
+                    "the share group's delivery limit is unknown"
+                );
+                known
+            });
+        *self.delivery_limit.lock() = (limit, self.client.now() + LOOKUP_INTERVAL);
+        limit
     }
 
     fn timeout(&self) -> Duration {
@@ -140,6 +204,7 @@ impl Exchange {
             batch_size: records_max,
             share_acquire_mode: i8::from(self.config.acquire_mode == AcquireMode::RecordLimit),
             is_renew_ack: false,
+            readiness: fetch.readiness as i8,
             topics: named
                 .map(|(topic_id, partitions)| FetchTopic { topic_id, partitions })
                 .collect(),
@@ -180,7 +245,10 @@ impl Exchange {
     fn read_fetch(&self, reply: &Reply) -> Result<Response, Failure> {
         let message = reply.read::<ShareFetchRequest<'_>>()?;
         check(message.error_code, message.error_message)?;
+        let limit = u16::try_from(message.delivery_limit).ok().filter(|limit| *limit > 0);
         let mut response = Response {
+            last_attempt_from: limit.map(|limit| limit.max(LAST_ATTEMPT_MIN)),
+            last_attempt_waits: message.last_attempt_waits,
             lock_duration: duration(message.acquisition_lock_timeout_ms),
             ..Response::default()
         };
@@ -207,6 +275,13 @@ impl Exchange {
         self.client.take_hints(hints);
         Ok(response)
     }
+}
+
+fn may_have_last_attempt(response: &Response) -> bool {
+    let acquired = response.fetched.iter().flat_map(|(_, acquired)| acquired);
+    acquired
+        .flat_map(|acquired| &acquired.records)
+        .any(|(_, count)| *count >= LAST_ATTEMPT_MIN)
 }
 
 fn read_acknowledge(reply: &Reply) -> Result<Response, Failure> {

@@ -10,12 +10,13 @@ use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use futures_util::stream::FuturesUnordered;
 use futures_util::task::AtomicWaker;
 use futures_util::{FutureExt, StreamExt};
-use klamm_types::NodeId;
+use klamm_types::{Moment, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, oneshot};
 
 use super::core::{Core, Effect, Event, Kind, Outcome, Request, Ticket};
 use super::exchange::Exchange;
+use super::failures::{Failed, Failures};
 use crate::client::Client;
 use crate::net::Connection;
 
@@ -28,18 +29,24 @@ pub(super) struct Shared {
     pub wake: Notify,
     /// Wakes the program: there is a record or an error.
     pub ready: AtomicWaker,
+    pub failures: Arc<Mutex<Failures>>,
 }
 
 pub(super) struct State {
     pub core: Core,
-    waiters: BTreeMap<u64, oneshot::Sender<Outcome>>,
+    waiters: BTreeMap<u64, Waiter>,
     last_waiter: u64,
     /// The task drops this sender when the consumer has closed.
     pub on_exit: Option<mpsc::Sender<()>>,
 }
 
+struct Waiter {
+    kind: Kind,
+    sender: oneshot::Sender<Result<(), Failed>>,
+}
+
 impl Shared {
-    pub fn new(client: Client, core: Core) -> Shared {
+    pub fn new(client: Client, core: Core, group: String) -> Shared {
         Shared {
             client,
             state: Mutex::new(State {
@@ -50,20 +57,35 @@ impl Shared {
             }),
             wake: Notify::new(),
             ready: AtomicWaker::new(),
+            failures: Arc::new(Mutex::new(Failures::new(group))),
         }
     }
 
-    pub fn acknowledge(&self, ticket: Ticket, kind: Kind) -> oneshot::Receiver<Outcome> {
+    pub fn acknowledge(&self, ticket: Ticket, kind: Kind) -> oneshot::Receiver<Result<(), Failed>> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
         state.last_waiter += 1;
-        let waiter = state.last_waiter;
-        match state.core.acknowledge(self.client.now(), ticket, kind, waiter) {
-            Ok(()) => drop(state.waiters.insert(waiter, sender)),
-            refused => drop(sender.send(refused)),
+        let id = state.last_waiter;
+        let waiter = Waiter { kind, sender };
+        match state.core.acknowledge(self.client.now(), ticket, kind, id) {
+            Ok(()) => drop(state.waiters.insert(id, waiter)),
+            refused => self.settle(waiter, refused),
         }
         self.wake.notify_one();
         receiver
+    }
+
+    fn settle(&self, waiter: Waiter, outcome: Outcome) {
+        let outcome = outcome.map_err(|error| Failed::new(&self.failures, waiter.kind, error));
+        // If the program has dropped the confirmation, a failure reports itself.
+        drop(waiter.sender.send(outcome));
+    }
+}
+
+impl State {
+    /// Whether an exit of the process would now cost a record an attempt or its acknowledgement.
+    pub fn has_unfinished_work(&self, now: Moment) -> bool {
+        self.core.buffered() > 0 || !self.waiters.is_empty() || self.core.has_last_attempt(now)
     }
 }
 
@@ -90,10 +112,10 @@ pub(super) struct Task {
 }
 
 impl Task {
-    pub fn new(shared: Arc<Shared>, exchange: Exchange) -> Task {
+    pub fn new(shared: Arc<Shared>, exchange: Arc<Exchange>) -> Task {
         Task {
             shared,
-            exchange: Arc::new(exchange),
+            exchange,
             links: BTreeMap::new(),
             running: FuturesUnordered::new(),
         }
@@ -111,7 +133,11 @@ impl Task {
                 if let Some(event) = event {
                     core.handle(now, event);
                 }
-                (core.poll(now), core.has_news(), core.closed())
+                (
+                    core.poll(now),
+                    core.has_news(now) || core.awaits_request(now),
+                    core.closed(),
+                )
             };
             if has_news {
                 shared.ready.wake();
@@ -147,9 +173,9 @@ impl Task {
             Effect::Send(node, request) => self.send(node, request),
             Effect::Disconnect(node) => drop(self.links.remove(&node)),
             Effect::Settle { waiter, outcome } => {
-                if let Some(sender) = self.shared.state.lock().waiters.remove(&waiter) {
-                    // The program may have dropped the confirmation.
-                    let _ = sender.send(outcome);
+                let waiter = self.shared.state.lock().waiters.remove(&waiter);
+                if let Some(waiter) = waiter {
+                    self.shared.settle(waiter, outcome);
                 }
             }
             Effect::Refresh => self.shared.client.refresh(),

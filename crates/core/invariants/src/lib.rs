@@ -25,7 +25,7 @@ pub use logs::{
     SingleLeaderPerEpoch, copies_kept, intact_copy_wins, isr_superset,
 };
 pub use mirrors::{Author, SameOffsets, SealSeparates};
-pub use queues::{BackoffKept, KeyOrder};
+pub use queues::{BackoffKept, KeyOrder, LastAttemptAlone};
 pub use records::{NoDuplicate, Order, Stamp, no_acknowledged_loss, read_consistency};
 pub use retention::{Deleted, RetentionPolicy};
 pub use shares::{ArchiveRules, Delivery, Holder, ShareDeliveries, Verdict};
@@ -108,6 +108,7 @@ invariants! {
     36 ObjectsKept "objects-kept" "No cluster deletes an object that a live cluster or a kept restore point needs, unless that was forced or the dependence was reported."
     37 RestoreExact "restore-exact" "A restored or promoted topic has the records of the chosen or newest restore point, apart from reported losses."
     38 IntactCopyWins "intact-copy-wins" "An old or missing copy never overrules a reachable replica that has the committed records."
+    39 LastAttemptAlone "last-attempt-alone" "A member of a share group that holds a record's last attempt holds no other record from the same broker."
 }
 
 impl fmt::Display for Invariant {

@@ -1,4 +1,4 @@
-//! Promises about share groups with key order or backoff. All times are on the observer's clock.
+//! Promises about key order, backoff and last attempts in share groups. All times are on the observer's clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -28,6 +28,49 @@ pub struct BackoffKept {
     failures: BTreeMap<(Offset, i16), Moment>,
     /// When the latest release of each record was confirmed, and when its wait ends.
     confirmed: BTreeMap<Offset, (Moment, Moment)>,
+}
+
+/// I39, for one group on one broker. The observer numbers the members and the partitions.
+#[derive(Clone, Debug, Default)]
+pub struct LastAttemptAlone {
+    /// By partition and offset.
+    locks: BTreeMap<(usize, Offset), Delivery>,
+}
+
+impl LastAttemptAlone {
+    /// The broker sends a record.
+    ///
+    /// # Errors
+    /// The member holds another record, and one of the two is on its last attempt. A limit of 2 promises nothing.
+    pub fn delivered(&mut self, partition: usize, delivery: Delivery, delivery_limit: i16) -> Result<(), Broken> {
+        let member = delivery.holder.member;
+        let conflict = self.locks.iter().find(|(_, held)| {
+            held.holder.member == member
+                && delivery.locked_at < held.locked_until
+                && held.count.max(delivery.count) >= delivery_limit.max(3)
+        });
+        if let Some(((other, offset), held)) = conflict {
+            let what = format!(
+                "member {member} gets attempt {} of offset {}, but holds attempt {} of offset {offset} in partition {other}",
+                delivery.count, delivery.offset, held.count
+            );
+            return broken(Invariant::LastAttemptAlone, what);
+        }
+        self.locks.insert((partition, delivery.offset), delivery);
+        Ok(())
+    }
+
+    /// The broker has extended a lock.
+    pub fn renewed(&mut self, partition: usize, offset: Offset, until: Moment) {
+        if let Some(held) = self.locks.get_mut(&(partition, offset)) {
+            held.locked_until = until;
+        }
+    }
+
+    /// The matching locks of a partition have ended.
+    pub fn ended(&mut self, partition: usize, matches: impl Fn(&Delivery) -> bool) {
+        self.locks.retain(|(of, _), held| *of != partition || !matches(held));
+    }
 }
 
 impl KeyOrder {

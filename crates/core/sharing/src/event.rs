@@ -23,6 +23,7 @@ pub enum Event {
     Fetch {
         id: RequestId,
         member: Member,
+        attempts: Attempts,
     },
     /// A fetch leaves the queue, and gives up its turn if it has one.
     Cancel(RequestId),
@@ -55,6 +56,16 @@ pub enum Event {
     Tick,
     /// Fails all waiting requests with this code, for example because the leader epoch has ended.
     Close(ErrorCode),
+}
+
+/// The deliveries that a fetch may make in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Attempts {
+    /// All deliveries except last attempts.
+    Ordinary,
+    /// The last attempt of a single record.
+    Last,
+    None,
 }
 
 /// An instruction to the shell.
@@ -119,6 +130,11 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// As in Kafka, a second delivery is never kept apart: a limit of 2 would otherwise serialise all retries.
+    pub(crate) fn is_last_attempt(&self, delivery_count: i16) -> bool {
+        delivery_count >= self.delivery_limit.max(3)
+    }
+
     pub(crate) fn holds_records_back(&self) -> bool {
         self.key_order || self.backoff.is_some()
     }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Moment, Offset};
 
-use crate::{Cause, DeliveryState, Member, RecordState, Settings, StateRange, WINDOW_MAX};
+use crate::{Attempts, Cause, DeliveryState, Member, RecordState, Settings, StateRange, WINDOW_MAX};
 
 /// Numbers the changes that must be stored. A write includes all changes so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,6 +65,15 @@ impl Span {
 
     pub fn is_available(&self, committed: Change) -> bool {
         matches!(self.state, State::Available { after } if after <= committed) && !self.is_blocked
+    }
+
+    /// The kind of fetch that may deliver these unlocked records.
+    pub fn next_attempt(&self, settings: &Settings) -> Attempts {
+        if settings.is_last_attempt(self.delivery_count.saturating_add(1)) {
+            Attempts::Last
+        } else {
+            Attempts::Ordinary
+        }
     }
 
     /// Unlocks the records without counting their delivery. The stored state omits that delivery, so it stays valid.

@@ -71,7 +71,7 @@ const NEED_MIRRORING: [Bug; 5] = [
     Bug::TrustSourceLog,
 ];
 /// The same for share groups.
-const NEED_SHARING: [Bug; 7] = [
+const NEED_SHARING: [Bug; 8] = [
     Bug::CountUnsentDelivery,
     Bug::KeepStartInMemory,
     Bug::ConfirmBeforeStored,
@@ -79,6 +79,7 @@ const NEED_SHARING: [Bug; 7] = [
     Bug::DeliverWithoutLease,
     Bug::DropLocksOnReload,
     Bug::ArchiveBeforeDeadLetter,
+    Bug::FetchBesideLastAttempt,
 ];
 /// The same for share groups with key order.
 const NEED_KEY_ORDER: [Bug; 3] = [

@@ -17,6 +17,8 @@ const UNASSIGNED_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Member {
     pub assignment: BTreeSet<Key>,
+    /// The subscription has changed since the latest request.
+    pub is_outdated: bool,
     coordinator: Option<NodeId>,
     epoch: i32,
     in_flight: bool,
@@ -28,6 +30,7 @@ impl Member {
     pub fn new(config: CoreConfig) -> Member {
         Member {
             assignment: BTreeSet::new(),
+            is_outdated: false,
             coordinator: None,
             epoch: FIRST_EPOCH,
             in_flight: false,
@@ -37,7 +40,7 @@ impl Member {
     }
 
     pub fn poll(&mut self, now: Moment, out: &mut Output) {
-        if self.in_flight || !out.is_due(now, self.retry.at) {
+        if self.in_flight || !(std::mem::take(&mut self.is_outdated) || out.is_due(now, self.retry.at)) {
             return;
         }
         self.in_flight = true;

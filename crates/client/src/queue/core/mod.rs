@@ -1,6 +1,7 @@
 //! The decisions of a queue consumer, without I/O or a clock. `member` obtains the assignment, and each leader has a
 //! `session`. This file routes partitions to the sessions and divides the prefetch limit among them.
 
+mod isolation;
 mod member;
 mod retry;
 mod session;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use klamm_types::{Moment, NodeId};
 
+use self::isolation::Fetching;
 use self::member::Member;
 use self::retry::Retry;
 use self::session::{Allowance, Session};
@@ -50,6 +52,8 @@ pub struct Core {
     deliveries_left: u64,
     /// When the program last took or acknowledged a record.
     active_at: Moment,
+    /// The program has asked for a record while the consumer held none, and has not got one since.
+    is_program_idle: bool,
     phase: Phase,
     out: Output,
 }
@@ -67,7 +71,7 @@ enum Phase {
 struct Output {
     effects: Vec<Effect>,
     wake_at: Option<Moment>,
-    /// The next error for `receive`.
+    /// The next error for `recv`.
     failure: Option<QueueError>,
     /// The first accept or reject that failed since the consumer began to close.
     unconfirmed: Option<AcknowledgeError>,
@@ -99,7 +103,7 @@ impl Output {
     }
 
     fn settle(&mut self, kind: Kind, waiters: Vec<u64>, outcome: Outcome) {
-        if matches!(kind, Kind::Accept | Kind::Reject) {
+        if kind.finishes() {
             self.unconfirmed = self.unconfirmed.or(outcome.err());
         }
         self.effects
@@ -119,6 +123,7 @@ impl Core {
             refresh_at: Moment::default(),
             deliveries_left: config.deliveries_max,
             active_at: Moment::default(),
+            is_program_idle: false,
             phase: Phase::Running,
             out: Output::default(),
         }
@@ -169,20 +174,23 @@ impl Core {
         (std::mem::take(&mut self.out.effects), self.out.wake_at.take())
     }
 
-    /// Takes the oldest prefetched record whose lock is still valid.
+    /// Takes the oldest prefetched record whose lock is still valid. A last attempt goes first, and alone.
     pub fn take(&mut self, now: Moment) -> Option<Prefetched> {
         self.active_at = now;
-        while self.deliveries_left > 0 {
-            let buffering = self
-                .sessions
-                .values_mut()
-                .filter(|session| session.oldest_buffered().is_some());
-            if let Some(record) = buffering.min_by_key(|session| session.oldest_buffered())?.pop(now) {
+        while let Some(node) = self.next_source(now).filter(|_| self.deliveries_left > 0) {
+            if let Some(record) = self.sessions.get_mut(&node)?.pop(now) {
                 self.deliveries_left -= 1;
+                self.is_program_idle = false;
                 return Some(record);
             }
         }
+        self.is_program_idle = !self.has_locks(now);
         None
+    }
+
+    /// Sends a changed subscription without waiting for the heartbeat interval.
+    pub fn resubscribe(&mut self) {
+        self.member.is_outdated = true;
     }
 
     pub fn buffered(&self) -> usize {
@@ -197,12 +205,8 @@ impl Core {
     }
 
     /// Whether a record or an error is waiting for the program.
-    pub fn has_news(&self) -> bool {
-        self.out.failure.is_some()
-            || self
-                .sessions
-                .values()
-                .any(|session| session.oldest_buffered().is_some())
+    pub fn has_news(&self, now: Moment) -> bool {
+        self.out.failure.is_some() || self.next_source(now).is_some()
     }
 
     pub fn lock_expiry(&self, now: Moment, ticket: Ticket) -> Option<Moment> {
@@ -276,21 +280,29 @@ impl Core {
             .count();
         // A waiting fetch must not delay a broker that needs its turn, or a partition that is about to arrive.
         let takes_turns = fetching > 1 && (limit < fetching || limit == left);
-        let allowance = Allowance {
-            records_max: (limit / fetching.max(1)).max(1),
-            wait_max: if takes_turns || self.is_failing() {
-                self.config.fetch_wait_max.min(SHORT_WAIT)
-            } else {
-                self.config.fetch_wait_max
-            },
+        let records_max = (limit / fetching.max(1)).max(1);
+        let wait_max = if takes_turns || self.is_failing() {
+            self.config.fetch_wait_max.min(SHORT_WAIT)
+        } else {
+            self.config.fetch_wait_max
         };
+        let allowed = self.fetching(now);
         let mut room = limit.saturating_sub(self.sessions.values().map(Session::prefetched).sum());
-        let mut sessions: Vec<_> = self.sessions.values_mut().collect();
-        sessions.sort_by_key(|session| session.last_fetch);
-        for session in sessions {
+        let mut sessions: Vec<_> = self.sessions.iter_mut().collect();
+        sessions.sort_by_key(|(_, session)| session.last_fetch);
+        for (&node, session) in sessions {
             let before = session.prefetched();
+            let readiness = allowed.readiness(node, session).filter(|_| records_max <= room);
+            let allowance = readiness.map(|readiness| Allowance {
+                records_max,
+                wait_max,
+                readiness,
+            });
             session.renew(now, self.active_at, &mut self.out);
-            session.poll(now, (allowance.records_max <= room).then_some(allowance), &mut self.out);
+            session.poll(now, allowance, &mut self.out);
+            if !matches!(allowed, Fetching::All(_)) {
+                session.wake_at_next_expiry(now, &mut self.out);
+            }
             room -= session.prefetched() - before;
         }
     }

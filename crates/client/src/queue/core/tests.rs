@@ -98,13 +98,20 @@ fn assigned(partitions: i32) -> Event {
 }
 
 fn response(node: NodeId, records: i64, acknowledged: ErrorCode) -> Event {
-    let fetched = vec![(KEY, Ok(unpack(batch(0, 9), &[(0, records - 1, 1)])))];
+    acquiring(node, &[(0, records - 1, 1)], acknowledged)
+}
+
+/// The third attempt is the last.
+fn acquiring(node: NodeId, ranges: &[(i64, i64, i16)], acknowledged: ErrorCode) -> Event {
+    let fetched = vec![(KEY, Ok(unpack(batch(0, 9), ranges)))];
     Event::Answered(
         node,
         Ok(Response {
             lock_duration: LOCK,
             acknowledged: [(KEY, acknowledged)].into(),
             fetched,
+            last_attempt_from: Some(3),
+            last_attempt_waits: false,
         }),
     )
 }
@@ -119,7 +126,12 @@ fn fetch(added: &[Key], records_max: usize, wait_max: Duration) -> Option<Fetch>
         forgotten: Vec::new(),
         records_max,
         wait_max,
+        readiness: Readiness::Busy,
     })
+}
+
+fn saying(readiness: Readiness, fetch: Option<Fetch>) -> Option<Fetch> {
+    fetch.map(|fetch| Fetch { readiness, ..fetch })
 }
 
 fn probe() -> Option<Fetch> {
@@ -220,7 +232,7 @@ fn an_inactive_consumer_does_not_use_up_delivery_attempts() {
     scene.step(response(ONE, 1, ErrorCode::None));
     assert_eq!(scene.after(LOCK * 2), []);
     assert!(scene.core.take(scene.now).is_none());
-    assert_eq!(scene.poll(), [send(ONE, 1, &[], probe())]);
+    assert_eq!(scene.poll(), [send(ONE, 1, &[], saying(Readiness::Idle, probe()))]);
 }
 
 #[test]
@@ -293,7 +305,7 @@ fn a_lost_session_is_reopened_and_reported_only_if_the_failure_lasts() {
     let lost = || Event::Answered(ONE, Err(Failure::Code(ErrorCode::ShareSessionNotFound, None)));
     scene.poll();
     assert_eq!(scene.step(lost()), [Effect::Disconnect(ONE), Effect::Refresh]);
-    assert!(!scene.core.has_news());
+    assert!(!scene.core.has_news(scene.now));
     assert_eq!(
         scene.after(LOCK),
         [send(ONE, 0, &[], fetch(&[KEY], 10, SHORT_WAIT)), Effect::Refresh]
@@ -359,5 +371,42 @@ fn closing_acknowledges_and_releases_before_it_leaves() {
         assert_eq!(scene.core.closed(), None);
         assert_eq!(scene.step(assigned(0)), []);
         assert_eq!(scene.core.closed(), Some(outcome));
+    }
+}
+
+#[test]
+fn a_last_attempt_is_fetched_only_when_the_program_has_finished_and_asks_again() {
+    let mut scene = Scene::joined(&[ONE, TWO], u64::MAX);
+    scene.poll();
+    scene.step(response(ONE, 1, ErrorCode::None));
+    let summons = Response {
+        last_attempt_waits: true,
+        ..Response::default()
+    };
+    assert_eq!(scene.step(Event::Answered(TWO, Ok(summons))), []);
+    let held = scene.core.take(scene.now).unwrap().ticket;
+    assert!(scene.core.take(scene.now).is_none());
+    scene.acknowledge(held, Kind::Accept).unwrap();
+    assert_eq!(scene.poll(), [send(ONE, 1, &[range(0, 0, Kind::Accept)], None)]);
+    assert!(scene.core.awaits_request(scene.now));
+    assert!(scene.core.take(scene.now).is_none());
+    let ready = saying(Readiness::Ready, fetch(&[], 5, Duration::ZERO));
+    assert_eq!(scene.poll(), [send(TWO, 1, &[], ready)]);
+    assert_eq!(scene.step(response(ONE, 0, ErrorCode::None)), [settle(0, Ok(()))]);
+}
+
+#[test]
+fn unasked_last_attempts_run_first_and_alone_until_they_are_confirmed() {
+    let mut scene = Scene::joined(&[ONE], u64::MAX);
+    scene.poll();
+    scene.step(acquiring(ONE, &[(0, 0, 1), (1, 2, 3)], ErrorCode::None));
+    for offset in [1, 2, 0] {
+        let ticket = scene.core.take(scene.now).unwrap().ticket;
+        assert_eq!(ticket.offset.0, offset);
+        assert!(scene.core.take(scene.now).is_none());
+        scene.acknowledge(ticket, Kind::Accept).unwrap();
+        scene.poll();
+        assert!(!scene.core.has_news(scene.now));
+        scene.step(response(ONE, 0, ErrorCode::None));
     }
 }

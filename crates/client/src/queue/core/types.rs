@@ -75,6 +75,17 @@ pub struct Fetch {
     pub forgotten: Vec<Key>,
     pub records_max: usize,
     pub wait_max: Duration,
+    pub readiness: Readiness,
+}
+
+/// Whether the consumer can take a last attempt, with the numbers in Klamm's protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Readiness {
+    Busy = 1,
+    /// The program waits for a record, which may come from any broker.
+    Idle = 2,
+    /// The program gets no other record until this fetch ends.
+    Ready = 3,
 }
 
 /// The acknowledgement types, with their numbers in the protocol.
@@ -89,6 +100,13 @@ pub enum Kind {
     Return = 100,
 }
 
+impl Kind {
+    /// Whether the program is done with the record for good.
+    pub fn finishes(self) -> bool {
+        matches!(self, Kind::Accept | Kind::Reject)
+    }
+}
+
 /// An acknowledgement of consecutive offsets, including `last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
@@ -100,6 +118,10 @@ pub struct Range {
 #[derive(Debug, Default)]
 pub struct Response {
     pub lock_duration: Duration,
+    /// The delivery count from which a record is on its last attempt, if the response may contain such a record.
+    pub last_attempt_from: Option<u16>,
+    /// The broker asks the consumer to finish its records, and to fetch a last attempt.
+    pub last_attempt_waits: bool,
     /// The acknowledgement error code of each partition in the response.
     pub acknowledged: BTreeMap<Key, ErrorCode>,
     pub fetched: Vec<(Key, Result<Acquired, Failure>)>,

@@ -8,13 +8,14 @@ use klamm_types::{ErrorCode, Moment, Offset};
 
 use super::{SharePartition, WAITERS_MAX};
 use crate::window::{Change, State, length, plus};
-use crate::{AcquireMode, Acquired, Acquisition, Effect, LogOffsets, Member, Read, Refusal, RequestId};
+use crate::{AcquireMode, Acquired, Acquisition, Attempts, Effect, LogOffsets, Member, Read, Refusal, RequestId};
 
 #[derive(Debug)]
 pub(super) struct Waiter {
     pub id: RequestId,
     pub revalidation: Change,
     pub member: Member,
+    pub attempts: Attempts,
     arrived: Moment,
     /// The log end on arrival. Nobody can have confirmed a later record before the fetch was sent.
     log_end: Offset,
@@ -92,7 +93,7 @@ impl SharePartition {
         acquisition
     }
 
-    pub(super) fn enqueue(&mut self, id: RequestId, member: Member, effects: &mut Vec<Effect>) {
+    pub(super) fn enqueue(&mut self, id: RequestId, member: Member, attempts: Attempts, effects: &mut Vec<Effect>) {
         if self.waiters.len() >= WAITERS_MAX {
             let refusal = Refusal {
                 code: ErrorCode::RequestTimedOut,
@@ -105,6 +106,7 @@ impl SharePartition {
             id,
             revalidation: self.store.revalidation,
             member,
+            attempts,
             arrived: self.now,
             log_end: self.log.end,
         });
@@ -150,7 +152,16 @@ impl SharePartition {
             && self.lease_covers(waiter, offsets.start)
         {
             let id = waiter.id;
-            self.turn = Some(Turn::Reading(offsets.start..self.visible_end()));
+            let end = if waiter.attempts == Attempts::Last {
+                offsets.end
+            } else {
+                self.visible_end()
+            };
+            self.turn = Some(Turn::Reading(offsets.start..end));
+            let place = self.waiters.iter().position(|waiter| waiter.id == id);
+            if let Some(waiter) = place.and_then(|place| self.waiters.remove(place)) {
+                self.waiters.push_front(waiter);
+            }
             effects.push(Effect::Read { id, offsets });
         }
     }
@@ -160,25 +171,45 @@ impl SharePartition {
             .is_some_and(|(waiter, offsets)| !self.lease_covers(waiter, offsets.start))
     }
 
-    /// The offsets from the first available record to the end of the window, unless there are none.
-    pub(super) fn deliverable(&self) -> Option<Range<Offset>> {
-        if !self.is_started() || self.free_locks() == 0 {
+    /// The offsets from the first available record to the end of the window, unless there are none. A last attempt
+    /// has a single offset.
+    pub(super) fn deliverable(&self, attempts: Attempts) -> Option<Range<Offset>> {
+        if !self.is_started() || self.free_locks() == 0 || attempts == Attempts::None {
             return None;
+        }
+        if attempts == Attempts::Last {
+            let first = self.candidate_from(self.window.start, attempts).offsets.start;
+            let end = self
+                .order
+                .as_ref()
+                .map_or(self.window.end(), |order| order.keys.limit());
+            return (first < end.min(self.visible_end())).then(|| first..plus(first, 1u32));
         }
         if let Some(order) = &self.order {
             return self.next_in_order(order);
         }
-        let first = self.candidate_from(self.window.start).offsets.start;
+        let first = self.candidate_from(self.window.start, attempts).offsets.start;
         Some(first..self.window_limit().min(self.visible_end())).filter(|offsets| !offsets.is_empty())
     }
 
     pub(super) fn next_turn(&self) -> Option<(&Waiter, Range<Offset>)> {
-        let is_free = self.turn.is_none() && self.predecessor_deadline().is_none();
-        Some((self.waiters.front().filter(|_| is_free)?, self.deliverable()?))
+        if self.turn.is_some() || self.predecessor_deadline().is_some() {
+            return None;
+        }
+        [Attempts::Last, Attempts::Ordinary].into_iter().find_map(|attempts| {
+            let waiter = self.waiters.iter().find(|waiter| waiter.attempts == attempts)?;
+            Some((waiter, self.deliverable(attempts)?))
+        })
+    }
+
+    /// What the fetch with the turn may acquire.
+    pub(super) fn turn_attempts(&self) -> Attempts {
+        self.waiters.front().map_or(Attempts::None, |waiter| waiter.attempts)
     }
 
     fn lease_covers(&self, waiter: &Waiter, from: Offset) -> bool {
         let is_covered = match &self.order {
+            Some(_) if waiter.attempts == Attempts::Last => waiter.arrived <= self.store.lease_end,
             Some(order) => waiter.arrived.max(order.due_since.unwrap_or(self.now)) <= self.store.lease_end,
             None => waiter.arrived <= self.store.lease_end || waiter.log_end <= from,
         };
@@ -193,16 +224,21 @@ impl SharePartition {
         }
     }
 
-    /// The first available offsets at or after `from`. All offsets beyond the window are available.
-    pub(super) fn candidate_from(&self, from: Offset) -> Candidate {
+    /// The first available offsets at or after `from` for such a fetch. Offsets beyond the window are first attempts.
+    pub(super) fn candidate_from(&self, from: Offset, attempts: Attempts) -> Candidate {
         let rest = from..Offset(i64::MAX);
         let Some(span) = self
             .window
             .overlapping(&rest)
-            .find(|span| span.is_available(self.store.committed))
+            .find(|span| span.is_available(self.store.committed) && span.next_attempt(&self.settings) == attempts)
         else {
+            let first = if attempts == Attempts::Ordinary {
+                from.max(self.window.end())
+            } else {
+                rest.end
+            };
             return Candidate {
-                offsets: from.max(self.window.end())..rest.end,
+                offsets: first..rest.end,
                 delivery_count: 0,
                 throttle: None,
             };
@@ -210,7 +246,7 @@ impl SharePartition {
         // A record that crashes its consumer must not take its neighbours to the limit. As in Kafka, deliveries shrink
         // once half of the attempts (and at least two) are used, and the last attempt has a single record.
         let (used, limit) = (span.delivery_count, self.settings.delivery_limit);
-        let size = if used >= limit - 1 {
+        let size = if attempts == Attempts::Last {
             1
         } else {
             (span.delivery_size / 2).max(1)
@@ -271,7 +307,7 @@ impl SharePartition {
         selection: &mut Selection,
     ) -> ControlFlow<()> {
         loop {
-            let candidate = self.candidate_from(rest.start);
+            let candidate = self.candidate_from(rest.start, self.turn_attempts());
             let first = candidate.offsets.start;
             if first >= rest.end {
                 return ControlFlow::Continue(());

@@ -38,7 +38,7 @@ use self::order::Order;
 use self::stall::LastProgress;
 use self::store::{Phase, Store};
 use crate::window::{State, Window, length};
-use crate::{Counters, Effect, Event, Gauges, LogOffsets, Member, Refusal, RequestId, Settings};
+use crate::{Attempts, Counters, Effect, Event, Gauges, Holding, LogOffsets, Member, Refusal, RequestId, Settings};
 
 /// How long after the start of a committed load or write a leader may assume that no successor has confirmed anything.
 pub const LEASE: Duration = Duration::from_millis(50);
@@ -61,7 +61,7 @@ pub struct SharePartition {
     /// Only kept up to date with backoff or key order.
     tally: Tally,
     order: Option<Order>,
-    /// In the order of arrival. Only the first waiter can have the turn.
+    /// In the order of arrival. The waiter that gets the turn moves to the front.
     waiters: VecDeque<Waiter>,
     turn: Option<Turn>,
     unconfirmed: VecDeque<Unconfirmed>,
@@ -107,7 +107,7 @@ impl SharePartition {
         }
         self.begin_step(now, log, effects);
         match event {
-            Event::Fetch { id, member } => self.enqueue(id, member, effects),
+            Event::Fetch { id, member, attempts } => self.enqueue(id, member, attempts, effects),
             Event::Cancel(id) => self.dequeue(id),
             Event::Acknowledge { id, member, batches } => self.acknowledge(id, &member, &batches, effects),
             Event::Unsent { member, acquired } => self.take_back(&member, &acquired),
@@ -162,8 +162,8 @@ impl SharePartition {
     /// Whether this fetch waits for the coordinator or for a read, and not for records. The shell holds such a fetch
     /// beyond its maximum wait; otherwise a consumer with short waits would never get a record.
     pub fn is_preparing(&self, id: RequestId) -> bool {
-        self.awaits_coordinator(id)
-            || (self.deliverable().is_some() && self.waiters.iter().any(|waiter| waiter.id == id))
+        let waiter = self.waiters.iter().find(|waiter| waiter.id == id);
+        self.awaits_coordinator(id) || waiter.is_some_and(|waiter| self.deliverable(waiter.attempts).is_some())
     }
 
     /// Whether this fetch may not be answered yet, not even without records.
@@ -179,6 +179,26 @@ impl SharePartition {
             && self.unconfirmed.is_empty()
             && (self.phase == Phase::Loading || self.store.committed == self.store.latest)
             && states.all(|state| matches!(state, State::Available { .. } | State::Finished))
+    }
+
+    /// The current holding, unless it equals `known`. The shell reports it before it answers any request.
+    pub fn holding_since(&self, known: &Holding) -> Option<Holding> {
+        let holders = self.window.spans.iter().filter_map(|span| match &span.state {
+            State::Locked { member, .. } if self.settings.is_last_attempt(span.delivery_count) => {
+                Some((member, Attempts::Last))
+            }
+            State::Locked { member, .. } => Some((member, Attempts::Ordinary)),
+            _ => None,
+        });
+        let mut previous = None;
+        let holders = holders.filter(move |holder| previous.replace(*holder) != Some(*holder));
+        let due = self.deliverable(Attempts::Last).map(|offsets| offsets.start);
+        let known_holders = known.holders.iter().map(|(member, held)| (member, *held));
+        (due != known.due || holders.clone().ne(known_holders)).then(|| Holding {
+            holders: holders.map(|(member, held)| (member.clone(), held)).collect(),
+            due,
+            lock_duration: self.settings.lock_duration,
+        })
     }
 
     /// The counts since the previous call.

@@ -13,8 +13,8 @@ use super::SharePartition;
 use super::acquire::Selection;
 use crate::cache::{Cache, Entry};
 use crate::keys::Keys;
-use crate::window::{Change, State, length, plus};
-use crate::{AcquireMode, Acquisition, Effect, LogOffsets, OrderedAcquisition, OrderedRead, Read};
+use crate::window::{Change, Span, State, length, plus};
+use crate::{AcquireMode, Acquisition, Attempts, Effect, LogOffsets, OrderedAcquisition, OrderedRead, Read, Settings};
 
 /// Up to this many records may be blocked by a scan that only makes deliveries larger.
 const LOOKAHEAD: u64 = 1000;
@@ -132,7 +132,7 @@ impl SharePartition {
 
     /// What the next turn needs from the log: the oldest ready record, or else the next records to scan.
     pub(super) fn next_in_order(&self, Order { keys, cache, .. }: &Order) -> Option<Range<Offset>> {
-        let ready = self.candidate_from(self.window.start).offsets;
+        let ready = self.candidate_from(self.window.start, Attempts::Ordinary).offsets;
         let ready = Some(ready.start..ready.end.min(keys.limit())).filter(|offsets| !offsets.is_empty());
         // In a loaded window, long runs of finished records can follow.
         let rest = keys.scanned..Offset(i64::MAX);
@@ -176,7 +176,7 @@ impl SharePartition {
         });
         let members: BTreeSet<_> = holders.chain(self.waiters.iter().map(|it| &it.member)).collect();
         let spans = self.window.spans.iter();
-        let available = spans.filter(|span| span.is_available(self.store.committed));
+        let available = spans.filter(|span| is_ready(span, self.store.committed, &self.settings));
         let ready = available.map(|span| length(&(span.offsets.start..span.offsets.end.min(keys.scanned))));
         Demand {
             records_max: records_max.into(),
@@ -233,7 +233,7 @@ impl SharePartition {
         self.window.extend_to(offsets.end);
         for span in self.window.select(&offsets) {
             span.is_blocked = keys.add(offset, key);
-            if span.is_available(self.store.committed) {
+            if is_ready(span, self.store.committed, &self.settings) {
                 demand.ready += 1;
                 demand.gain += 1;
             } else if span.is_blocked && matches!(span.state, State::Available { .. }) {
@@ -258,7 +258,10 @@ impl SharePartition {
             batch_size: read.records_max,
         };
         let (mut selection, mut entries, mut bytes) = (Selection::default(), Vec::new(), 0);
-        let mut first = self.candidate_from(self.window.start).offsets.start;
+        let mut first = self
+            .candidate_from(self.window.start, self.turn_attempts())
+            .offsets
+            .start;
         while let Some(entry) = cache.get(first).filter(|_| first < limit) {
             if bytes + entry.size() > read.bytes_max && !(read.is_response_empty && entries.is_empty()) {
                 return Some((selection.acquisition, entries));
@@ -273,7 +276,7 @@ impl SharePartition {
             if flow.is_break() {
                 break;
             }
-            first = self.candidate_from(within.end).offsets.start;
+            first = self.candidate_from(within.end, self.turn_attempts()).offsets.start;
         }
         (!entries.is_empty()).then_some((selection.acquisition, entries))
     }
@@ -289,4 +292,9 @@ impl SharePartition {
         }
         self.skip(rest);
     }
+}
+
+/// A last attempt does not count, because it cannot fill an ordinary fetch.
+fn is_ready(span: &Span, committed: Change, settings: &Settings) -> bool {
+    span.is_available(committed) && span.next_attempt(settings) == Attempts::Ordinary
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use klamm_types::{Moment, Offset};
 
 use super::SharePartition;
-use crate::Stall;
 use crate::window::{State, length, plus};
+use crate::{Attempts, Stall};
 
 /// Longer than a coordinator's failover.
 const STORE_FAILING_MAX: Duration = Duration::from_secs(5);
@@ -54,7 +54,11 @@ impl SharePartition {
     pub(super) fn track_progress(&mut self) {
         let spans = self.window.spans.iter().filter(|span| span.state == State::Finished);
         let finished = spans.fold(self.window.start, |sum, span| plus(sum, length(&span.offsets)));
-        if !self.is_started() || finished >= self.log.high_watermark || self.deliverable().is_some() {
+        let deliverable = || {
+            self.deliverable(Attempts::Ordinary)
+                .or_else(|| self.deliverable(Attempts::Last))
+        };
+        if !self.is_started() || finished >= self.log.high_watermark || deliverable().is_some() {
             self.last_progress = None;
         } else if self
             .last_progress

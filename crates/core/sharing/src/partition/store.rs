@@ -16,7 +16,7 @@ use klamm_types::{ErrorCode, LeaderEpoch, Moment, Offset};
 
 use super::{LEASE, SharePartition};
 use crate::window::{Change, Span, Window};
-use crate::{DeliveryState, Effect, Refusal, StoreError, StoreReply, StoreRequest, Stored};
+use crate::{Attempts, DeliveryState, Effect, Refusal, StoreError, StoreReply, StoreRequest, Stored};
 
 /// Allows for clocks whose rates differ by a tenth.
 const LEASE_MARGIN: Duration = Duration::from_millis(5);
@@ -138,7 +138,9 @@ impl SharePartition {
     }
 
     pub(super) fn track_due(&mut self) {
-        let is_due = self.order.is_some() && self.predecessor_deadline().is_none() && self.deliverable().is_some();
+        let is_due = self.order.is_some()
+            && self.predecessor_deadline().is_none()
+            && self.deliverable(Attempts::Ordinary).is_some();
         if let Some(order) = &mut self.order {
             order.due_since = is_due.then(|| order.due_since.unwrap_or(self.now));
         }

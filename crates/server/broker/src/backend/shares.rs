@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use klamm_sharing::{AcknowledgementBatch, AcquireMode, Acquired};
+use klamm_sharing::{AcknowledgementBatch, AcquireMode, Acquired, Readiness};
 use klamm_types::TopicPartition;
 
 use crate::api::PartitionError;
@@ -67,6 +67,7 @@ pub struct ShareLimits {
     pub max_records: u32,
     pub batch_size: u32,
     pub mode: AcquireMode,
+    pub readiness: Readiness,
 }
 
 impl ShareLimits {
@@ -77,6 +78,7 @@ impl ShareLimits {
         max_records: 0,
         batch_size: 0,
         mode: AcquireMode::RecordLimit,
+        readiness: Readiness::Unknown,
     };
 }
 
@@ -94,4 +96,6 @@ pub struct SharedRecords {
     /// Whole batches, in pieces.
     pub records: Vec<Bytes>,
     pub acquired: Vec<Acquired>,
+    /// The member gets no records from this broker until it is ready for a last attempt.
+    pub last_attempt_waits: bool,
 }

@@ -10,7 +10,7 @@ use klamm_broker::api::{PartitionError, topic_partition};
 use klamm_broker::backend::{ShareFetch, ShareLimits, SharePart, ShareRequest, ShareResult, SharedRecords};
 use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
-use klamm_sharing::{AcknowledgementBatch, AcquireMode};
+use klamm_sharing::{AcknowledgementBatch, AcquireMode, Readiness};
 use klamm_types::{ErrorCode, Offset, TopicId, TopicPartition};
 use klamm_wire::{ShareAcknowledgeRequest, ShareFetchRequest};
 
@@ -25,7 +25,7 @@ use super::fetch::reserve_for_session;
 use super::limits::check_partitions;
 use super::produce::wait_for_next_leaders;
 use super::share_groups::{Failure, admit};
-use super::share_response::{acknowledge_response, fetch_response};
+use super::share_response::{acknowledge_response, fetch_response, last_attempt_waits};
 
 /// The length of a UUID with hyphens.
 const MEMBER_ID_CHARS_MAX: usize = 36;
@@ -61,7 +61,14 @@ pub(crate) async fn fetch(client: &Client, request: &Request) -> Answer {
             .map(|topic| ("", topic.partitions.len())),
     )?;
     let group = asked.group_id.unwrap_or_default();
-    fetch_response(client, request, group, perform_fetch(client, request, asked).await)
+    let readiness = readiness(&asked);
+    fetch_response(
+        client,
+        request,
+        group,
+        readiness,
+        perform_fetch(client, request, asked).await,
+    )
 }
 
 pub(crate) async fn acknowledge(client: &Client, request: &Request) -> Answer {
@@ -138,7 +145,7 @@ async fn perform_fetch(
     if let Some(result) = results.iter_mut().find(|result| Some(result.partition) == prompted) {
         result.fetched = Err(ErrorCode::NotLeaderOrFollower.into());
     }
-    results.retain(|result| outcome(result) != Outcome::Empty || always_told.contains(&result.partition));
+    results.retain(|result| has_news(result) || always_told.contains(&result.partition));
     Ok(results)
 }
 
@@ -366,6 +373,7 @@ fn limits(client: &Client, asked: &ShareFetchRequest<'_>) -> Result<ShareLimits,
         max_bytes: usize::try_from(asked.max_bytes).unwrap_or(0).min(bytes_max),
         max_records: u32::try_from(asked.max_records).unwrap_or(0),
         batch_size: u32::try_from(asked.batch_size).unwrap_or(0),
+        readiness: readiness(asked),
         mode: match asked.share_acquire_mode {
             0 => AcquireMode::BatchOptimized,
             1 => AcquireMode::RecordLimit,
@@ -376,6 +384,16 @@ fn limits(client: &Client, asked: &ShareFetchRequest<'_>) -> Result<ShareLimits,
             }
         },
     })
+}
+
+/// A value from a later version counts as busy, which is always safe.
+fn readiness(asked: &ShareFetchRequest<'_>) -> Readiness {
+    match asked.readiness {
+        0 => Readiness::Unknown,
+        2 => Readiness::Idle,
+        3 => Readiness::Ready,
+        _ => Readiness::Busy,
+    }
 }
 
 fn read_partitions(client: &Client, asked: ShareFetchRequest<'_>) -> (Listed, Update) {
@@ -417,6 +435,10 @@ fn without_fetch(listed: Listed) -> impl Iterator<Item = SharePart> {
         acknowledgements,
         fetch: ShareFetch::No,
     })
+}
+
+fn has_news(result: &ShareResult) -> bool {
+    outcome(result) != Outcome::Empty || last_attempt_waits(result)
 }
 
 fn outcome(result: &ShareResult) -> Outcome {

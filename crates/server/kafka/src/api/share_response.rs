@@ -2,6 +2,7 @@
 
 use klamm_broker::api::PartitionError;
 use klamm_broker::backend::ShareResult;
+use klamm_sharing::Readiness;
 use klamm_types::ErrorCode;
 use klamm_wire::{
     ShareAcknowledgeResponse, ShareFetchResponse, share_acknowledge_response as acknowledged,
@@ -17,7 +18,13 @@ use super::share_groups::Failure;
 
 type Results = Result<Vec<ShareResult>, Failure>;
 
-pub(super) fn fetch_response(client: &Client, request: &Request, group: &str, results: Results) -> Answer {
+pub(super) fn fetch_response(
+    client: &Client,
+    request: &Request,
+    group: &str,
+    readiness: Readiness,
+    results: Results,
+) -> Answer {
     let mut results = match results {
         Ok(results) => results,
         Err(failure) => {
@@ -29,6 +36,11 @@ pub(super) fn fetch_response(client: &Client, request: &Request, group: &str, re
         }
     };
     let image = client.image();
+    let mut tagged = ShareFetchResponse::default();
+    if readiness != Readiness::Unknown {
+        tagged.delivery_limit = image.share_config(group).delivery_limit;
+        tagged.last_attempt_waits = results.iter().any(last_attempt_waits);
+    }
     let mut hints = Hints::new(client, &image);
     let responses = by_topic(&mut results).map(|results| fetched::ShareFetchableTopicResponse {
         topic_id: results[0].partition.topic.0,
@@ -45,7 +57,7 @@ pub(super) fn fetch_response(client: &Client, request: &Request, group: &str, re
         acquisition_lock_timeout_ms: lock_timeout_ms(client, group),
         responses,
         node_endpoints: endpoints.collect(),
-        ..Default::default()
+        ..tagged
     })
 }
 
@@ -82,6 +94,10 @@ pub(super) fn acknowledge_response(client: &Client, request: &Request, group: &s
         node_endpoints: endpoints.collect(),
         ..Default::default()
     })
+}
+
+pub(super) fn last_attempt_waits(result: &ShareResult) -> bool {
+    result.fetched.as_ref().is_ok_and(|found| found.last_attempt_waits)
 }
 
 fn by_topic(results: &mut [ShareResult]) -> impl Iterator<Item = &[ShareResult]> {

@@ -157,6 +157,7 @@ async fn front(level: u32) -> Front {
     })
     .await;
     let records = SharedRecords {
+        last_attempt_waits: false,
         records: vec![vec![0; 5000].into()],
         acquired: vec![Acquired {
             offsets: Offset(0)..Offset(1),

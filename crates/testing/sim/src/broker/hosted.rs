@@ -6,14 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_hosting::{NamedPartition, Order, Roster, Throttles};
+use klamm_invariants::LastAttemptAlone;
 use klamm_log::Log;
 use klamm_partition::worker::{Backlog, Compaction, CompactionHolds, Truncations, Turns, Waiting, WaitingFetches};
 use klamm_partition::{DataDir, Opened, Reader, RecoveredReplica};
 use klamm_replication::{
     AlterAttempt, Event, Judge, Limits, Looks, OpenedLog, PartitionView, Replica, RequestId, SubscriptionNumber,
 };
+use klamm_sharing::Holdings;
 use klamm_tiering::read::Cache;
 use klamm_types::{BrokerEpoch, Incarnation, LeaderEpoch, Moment, NodeId, Offset, TopicPartition};
+use parking_lot::Mutex;
 
 use super::coordinating::Coordinating;
 use super::drives::Directory;
@@ -106,6 +109,8 @@ pub struct Host {
     /// The number of released replicas that wait for their rename.
     pub retiring: usize,
     pub roster: Roster,
+    pub share_holdings: Arc<Mutex<Holdings>>,
+    pub last_attempts: Arc<Mutex<LastAttemptAlone>>,
     pub cache: Cache,
     pub throttles: Throttles,
     /// When the timer of the throttles fires.

@@ -88,6 +88,8 @@ impl World {
             incarnation: Incarnation::from_u128(random | 1),
             is_registered: false,
             has_new_snapshot: false,
+            share_holdings: Default::default(),
+            last_attempts: Default::default(),
             broker_epoch: BrokerEpoch::NONE,
             following: BTreeMap::new(),
             serving: BTreeMap::new(),

@@ -187,7 +187,13 @@ impl Checks<'_> {
                 }),
                 _ => watch.delivered(delivery),
             };
-            self.hold_share(here.partition, result);
+            let limit = self.shares.settings.delivery_limit;
+            let alone = here
+                .host
+                .last_attempts
+                .lock()
+                .delivered(here.partition, delivery, limit);
+            self.hold_share(here.partition, result.and(alone));
         }
     }
 
@@ -196,10 +202,12 @@ impl Checks<'_> {
         let Watch {
             deliveries, backoff, ..
         } = &mut self.shares.watches[here.partition];
+        let mut last_attempts = here.host.last_attempts.lock();
         for &(offset, kind) in taken {
             let verdict = match kind {
                 AcknowledgementBatch::RENEW => {
                     deliveries.renewed(holder, offset, until);
+                    last_attempts.renewed(here.partition, offset, until);
                     continue;
                 }
                 AcknowledgementBatch::RELEASE => Verdict::Release,
@@ -207,6 +215,7 @@ impl Checks<'_> {
                 _ => Verdict::Accept,
             };
             deliveries.acknowledged(holder, offset, verdict);
+            last_attempts.ended(here.partition, |held| held.offset == offset);
             if verdict != Verdict::Release {
                 promises.push(Promise::NeverReturns(offset));
             } else if let Some(end) = backoff.as_mut().and_then(|it| it.released(holder, offset, now)) {

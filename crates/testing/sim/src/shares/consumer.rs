@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_coordinator::Call;
 use klamm_coordinator::share::{Heartbeat, Refusal, Request, Response};
-use klamm_sharing::{AcknowledgementBatch, AcquireMode};
+use klamm_sharing::{AcknowledgementBatch, AcquireMode, Attempts};
 use klamm_types::Offset;
 
 use super::leader::Fetch;
@@ -45,6 +45,14 @@ pub enum AtConsumer {
     Heartbeat(u64, Result<Response, Refusal>),
     /// The acquired offsets, or `None` after an error.
     Fetched(u64, Option<Vec<Offset>>),
+}
+
+impl Consumer {
+    /// The partitions that a real client would list in one fetch to this broker.
+    pub fn partitions_at(&self, broker: usize) -> impl Iterator<Item = usize> {
+        let sessions = self.sessions.iter();
+        sessions.filter_map(move |(&partition, session)| (session.broker == Some(broker)).then_some(partition))
+    }
 }
 
 impl World {
@@ -165,6 +173,7 @@ impl World {
             sent_at: self.now,
             wait: self.shares.rng.below(3) * 20 * MS,
             mode: [AcquireMode::BatchOptimized, AcquireMode::RecordLimit][consumer % 2],
+            attempts: Attempts::None,
             records_max: self.shares.rng.between(1, 20) as u32,
         };
         if !self.is_lost_now() {

@@ -9,11 +9,12 @@ use klamm_invariants::{Holder, core_orderings};
 use klamm_partition::{Budget, ColdRead, Fitting, Records, ShareBatches, ShareQuery, ShareRead, Sizes};
 use klamm_replication::ReadFrom;
 use klamm_sharing::{
-    AcknowledgementBatch, AcquireMode, Acquired, DeadLetter, Effect, Event, LogOffsets, Member, Opened, Read,
-    RequestId, SharePartition, StoreError, StoreReply, StoreRequest,
+    AcknowledgementBatch, AcquireMode, Acquired, Attempts, DeadLetter, Effect, Event, LogOffsets, Member, Opened, Read,
+    Readiness, RequestId, SharePartition, StoreError, StoreReply, StoreRequest,
 };
-use klamm_types::{ErrorCode, LeaderEpoch, Moment, Offset};
+use klamm_types::{ErrorCode, LeaderEpoch, Moment, Offset, PartitionId, TopicPartition};
 
+use super::reported::Reported;
 use super::{AtConsumer, GROUP, ShareCaller};
 use crate::broker::{FETCH_BYTES, Here, batches_of};
 use crate::checks::{Promise, each};
@@ -28,6 +29,7 @@ const PREPARATION_MAX: Time = 70 * MS;
 #[derive(Debug)]
 pub struct Leading {
     core: SharePartition,
+    reported: Reported,
     leader_epoch: LeaderEpoch,
     /// The offsets that the core saw last.
     log: LogOffsets,
@@ -52,6 +54,8 @@ pub struct Fetch {
     pub wait: Time,
     pub mode: AcquireMode,
     pub records_max: u32,
+    /// The leader decides this when the fetch arrives.
+    pub attempts: Attempts,
 }
 
 /// An event for a leader's shell.
@@ -161,6 +165,7 @@ impl World {
         let epochs = epochs.map(|entry| (entry.epoch, entry.start)).collect();
         Box::new(Leading {
             core: SharePartition::new(leader_epoch, epochs, self.shares.settings),
+            reported: Reported::new(here),
             leader_epoch,
             log: here.own.reader().offsets(),
             sizes: None,
@@ -184,12 +189,16 @@ impl World {
                 if !acknowledgements.is_empty() {
                     self.acknowledge_share(here, own, fetch, &acknowledgements);
                 }
-                own.fetches.insert(id, fetch);
-                self.step_share(here, own, Event::Fetch { id, member });
-                self.tell_share_leader(here.replica_id(), fetch.wait, AtLeader::WaitEnds(id));
+                let attempts = self.admit_share(here, fetch);
+                own.fetches.insert(id, Fetch { attempts, ..fetch });
+                self.step_share(here, own, Event::Fetch { id, member, attempts });
+                let wait = if attempts == Attempts::Ordinary { fetch.wait } else { 0 };
+                self.tell_share_leader(here.replica_id(), wait, AtLeader::WaitEnds(id));
             }
             AtLeader::Disconnected(member) => {
                 own.members.remove(&member);
+                own.reported.end_locks(|held| held.holder.member == member);
+                here.host.share_holdings.lock().left(&member_id(member));
                 self.shares.watches[here.partition].left(own.holder(member), Moment(self.now));
                 self.step_share(here, own, Event::SessionClosed(member_id(member)));
             }
@@ -203,6 +212,8 @@ impl World {
             AtLeader::Stored(attempt, result) => {
                 if let Some((_, request)) = own.store.take_if(|(id, _)| *id == attempt) {
                     self.checks().watch_store(here.partition, &request, &result);
+                    // A load may reveal that the state was lost, which ends all locks.
+                    own.reported.end_locks(|_| matches!(result, Ok(StoreReply::Loaded(_))));
                     self.step_share(here, own, Event::Stored(result));
                 }
             }
@@ -220,6 +231,20 @@ impl World {
                 self.step_share(here, own, Event::Tick);
             }
         }
+    }
+
+    fn admit_share(&self, here: &Here<'_>, fetch: Fetch) -> Attempts {
+        let id = here.own.named.id;
+        let partitions = self.shares.consumers[fetch.consumer].partitions_at(here.broker);
+        let partitions = partitions.map(|partition| TopicPartition {
+            partition: PartitionId(partition as i32),
+            ..id
+        });
+        let (now, member) = (here.host.moment(self.now), member_id(fetch.member));
+        let mut holdings = here.host.share_holdings.lock();
+        holdings
+            .admit(now, &member, Readiness::Unknown, partitions)
+            .attempts_in(id)
     }
 
     fn acknowledge_share(&mut self, here: &Here<'_>, own: &mut Leading, fetch: Fetch, sent: &[(Offset, i8)]) {
@@ -316,7 +341,18 @@ impl World {
         );
         let mut effects = Vec::new();
         own.log = here.own.reader().offsets();
-        let acquisition = own.acquire(here.host.moment(self.now), fetch, &found, &mut effects);
+        let is_allowed = here
+            .host
+            .share_holdings
+            .lock()
+            .allows(&member_id(fetch.member), fetch.attempts);
+        let records_max = if is_allowed { fetch.records_max } else { 0 };
+        let acquisition = own.acquire(
+            here.host.moment(self.now),
+            Fetch { records_max, ..fetch },
+            &found,
+            &mut effects,
+        );
         if self.shares.settings.key_order && self.share_fault(200) {
             own.core.drop_cache();
         }
@@ -359,6 +395,8 @@ impl World {
 
     fn perform_share(&mut self, here: &Here<'_>, own: &mut Leading, effects: Vec<Effect>) {
         self.hold(own.core.validate().map_err(core_orderings));
+        own.reported.update(here.host.moment(self.now), &own.core);
+        own.reported.end_locks(|held| held.offset < own.log.start);
         let replica_id = here.replica_id();
         for effect in effects {
             self.say(format_args!("{replica_id}"), format_args!("share    -> {effect:?}"));

@@ -6,6 +6,7 @@
 
 mod consumer;
 mod leader;
+mod reported;
 
 use std::ops::Range;
 use std::time::Duration;

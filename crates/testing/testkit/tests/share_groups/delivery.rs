@@ -79,6 +79,29 @@ async fn a_record_that_crashes_its_consumers_is_archived_alone() {
 }
 
 #[tokio::test]
+async fn a_last_attempt_waits_for_one_member_and_is_held_alone() {
+    let queue = Queue::earliest().await;
+    queue.set("share.delivery.count.limit", "3").await;
+    let (mut a, mut b) = (queue.member("a").await, queue.member("b").await);
+    queue.produce(2).await;
+    assert_eq!(a.fetch().await, [(0, 1, 1)]);
+    a.acknowledge(&[(0, 0, RELEASE)]).await.unwrap();
+    assert_eq!(a.fetch().await, [(0, 0, 2)]);
+    queue.produce(1).await;
+    assert_eq!(b.fetch().await, [(2, 2, 1)]);
+    a.acknowledge(&[(0, 0, RELEASE)]).await.unwrap();
+    queue.produce(1).await;
+    assert_eq!(a.poll(&[]).await, [], "a drains");
+    assert_eq!(b.poll(&[]).await, [(3, 3, 1)]);
+    queue.produce(1).await;
+    a.send(&[(1, 1, ACCEPT)], 10 * WAIT).await;
+    assert_eq!(a.receive().await, Ok(vec![(0, 0, 3)]));
+    assert_eq!(a.poll(&[]).await, []);
+    assert_eq!(a.poll(&[(0, 0, ACCEPT)]).await, [(4, 4, 1)]);
+    queue.cluster.stop().await;
+}
+
+#[tokio::test]
 async fn deleting_locked_records_makes_room_in_the_window() {
     let queue = Queue::earliest().await;
     queue.set("share.partition.max.record.locks", "100").await;

@@ -3,6 +3,7 @@
 mod backoff;
 mod delivery;
 mod failover;
+mod last_attempts;
 mod model;
 mod order;
 mod order_model;
@@ -181,7 +182,12 @@ impl Leader {
     }
 
     fn wait(&mut self, id: RequestId, member: &str) {
+        self.wait_for(id, member, Attempts::Ordinary);
+    }
+
+    fn wait_for(&mut self, id: RequestId, member: &str, attempts: Attempts) {
         self.step(Event::Fetch {
+            attempts,
             id,
             member: member.into(),
         });
@@ -258,9 +264,19 @@ impl Leader {
         Some(found.acquired)
     }
 
+    /// Takes a last attempt if there are no other records.
     fn fetch(&mut self, member: &str, records_max: u32) -> Got {
+        let got = self.fetch_only(member, records_max, Attempts::Ordinary);
+        if got.is_empty() {
+            self.fetch_only(member, records_max, Attempts::Last)
+        } else {
+            got
+        }
+    }
+
+    fn fetch_only(&mut self, member: &str, records_max: u32, attempts: Attempts) -> Got {
         self.commit();
-        self.wait(ID, member);
+        self.wait_for(ID, member, attempts);
         self.commit();
         let mut got = self.read(records_max);
         while got.is_none() && self.commit() > 0 {

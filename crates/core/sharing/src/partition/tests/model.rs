@@ -59,9 +59,16 @@ fn release_where(records: &mut [Record], matches: impl Fn((usize, Moment)) -> bo
 }
 
 fn fetch(leader: &mut Leader, records: &mut [Record], member: usize, records_max: u32) {
-    let available =
-        Vec::from_iter((0..records.len()).filter(|&at| !records[at].is_finished && records[at].lock.is_none()));
-    let got = leader.fetch(MEMBERS[member], records_max);
+    let attempts = if member == 0 {
+        Attempts::Last
+    } else {
+        Attempts::Ordinary
+    };
+    let is_available = |record: Record| {
+        !record.is_finished && record.lock.is_none() && (record.deliveries + 1 == LIMIT) == (attempts == Attempts::Last)
+    };
+    let available = Vec::from_iter((0..records.len()).filter(|&at| is_available(records[at])));
+    let got = leader.fetch_only(MEMBERS[member], records_max, attempts);
     let got = Vec::from_iter(
         got.into_iter()
             .flat_map(|(range, count)| range.map(move |at| (at as usize, count))),

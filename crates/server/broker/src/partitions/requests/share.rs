@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use klamm_sharing::{Event, RequestId, StoreError, StoreReply};
+use futures_util::future::select;
+use klamm_sharing::{Admission, Event, RequestId, StoreError, StoreReply};
 use klamm_types::{ErrorCode, Offset, TopicId, TopicPartition};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -18,20 +20,64 @@ use crate::partitions::share::continue_route;
 use crate::partitions::state::command::Command;
 use crate::partitions::state::health::HangTolerance;
 use crate::partitions::state::share_call::{ShareCall, Stage, Stop};
+use crate::partitions::state::share_holdings::GroupHoldings;
 use crate::partitions::state::shares::{
     DeadLetterCall, Finished, ShareCommand, ShareKey, ShareStatus, ShareStoreCall, ShareStoreId,
 };
+
+/// After this many changes of its admission, a fetch is answered without records.
+const READMISSIONS_MAX: usize = 8;
 
 static NEXT_CALL: AtomicU64 = AtomicU64::new(1);
 
 impl Partitions {
     /// See [`crate::backend::Shares::share`].
-    pub fn share(&self, request: ShareRequest) -> impl Future<Output = Vec<ShareResult>> + use<> {
+    pub fn share(&self, mut request: ShareRequest) -> impl Future<Output = Vec<ShareResult>> + use<> {
+        let group = self.shared.sharing.group(&request.group);
+        let admission = self.admit_share(&group, &request);
+        let call = self.start_share(&mut request, admission, &group);
+        Pending {
+            partitions: self.clone(),
+            request,
+            group,
+            call,
+        }
+        .run(Instant::now())
+    }
+
+    fn admit_share(&self, group: &GroupHoldings, request: &ShareRequest) -> Admission {
+        if request.limits.max_records == 0 {
+            return Admission::Ordinary;
+        }
+        let fetched = request.partitions.iter().filter(|part| part.fetch != ShareFetch::No);
+        let mut holdings = group.holdings.lock();
+        let now = self.shared.clock.moment();
+        holdings.admit(
+            now,
+            &request.member,
+            request.limits.readiness,
+            fetched.map(|part| part.partition),
+        )
+    }
+
+    /// Takes the acknowledgements out of the request, and sends them to the workers ahead of the fetch.
+    fn start_share(
+        &self,
+        request: &mut ShareRequest,
+        admission: Admission,
+        group: &Arc<GroupHoldings>,
+    ) -> Arc<ShareCall> {
         let id = RequestId(NEXT_CALL.fetch_add(1, Ordering::Relaxed));
-        let call = Arc::new(ShareCall::new(id, &request, self.route(&request)));
-        let parts = request.partitions.into_iter().enumerate();
+        let call = Arc::new(ShareCall::new(
+            id,
+            request,
+            self.route(request),
+            admission,
+            Arc::clone(group),
+        ));
+        let parts = request.partitions.iter_mut().enumerate();
         for (index, part) in parts.filter(|(_, part)| !part.acknowledgements.is_empty()) {
-            let (partition, batches) = (part.partition, part.acknowledgements);
+            let (partition, batches) = (part.partition, std::mem::take(&mut part.acknowledgements));
             let command = ShareCommand::Acknowledge {
                 call: Arc::clone(&call),
                 index,
@@ -43,15 +89,12 @@ impl Partitions {
             }
         }
         continue_route(&self.shared, &call, 0);
-        Pending {
-            partitions: self.clone(),
-            call,
-        }
-        .wait(Instant::now())
+        call
     }
 
     /// Releases the locks of a member whose session has ended.
     pub fn release_locks(&self, group: &Arc<str>, member: &Arc<str>, partitions: &[TopicPartition]) {
+        self.shared.sharing.group(group).holdings.lock().left(member);
         for &partition in partitions {
             let event = Event::SessionClosed(Arc::clone(member));
             self.send_share(partition, ShareCommand::Event(ShareKey::new(group, partition), event));
@@ -164,27 +207,74 @@ impl Partitions {
     }
 }
 
-/// The caller's end of a call. Dropping it gives the acquired records back.
+/// The caller's end of a request. Dropping it gives the acquired records back.
 struct Pending {
     partitions: Partitions,
+    request: ShareRequest,
+    group: Arc<GroupHoldings>,
     call: Arc<ShareCall>,
 }
 
 impl Pending {
-    async fn wait(self, began: Instant) -> Vec<ShareResult> {
+    /// A call keeps its admission. If that changes before the fetch has records, a new call takes over the wait.
+    async fn run(mut self, began: Instant) -> Vec<ShareResult> {
+        let deadline = began + self.request.limits.max_wait;
+        let (mut results, mut is_final) = self.wait(began).await;
+        for _ in 0..READMISSIONS_MAX {
+            if is_final {
+                break;
+            }
+            let Some(admission) = self.new_admission() else { break };
+            for (part, result) in self.request.partitions.iter_mut().zip(&results) {
+                let continues = part.fetch != ShareFetch::No && result.fetched.is_ok();
+                part.fetch = if continues { ShareFetch::Again } else { ShareFetch::No };
+            }
+            let now = Instant::now();
+            self.request.limits.max_wait = deadline.saturating_duration_since(now);
+            self.call = self.partitions.start_share(&mut self.request, admission, &self.group);
+            let later;
+            (later, is_final) = self.wait(now).await;
+            for (result, later) in results
+                .iter_mut()
+                .zip(later)
+                .filter(|(result, _)| result.fetched.is_ok())
+            {
+                result.fetched = later.fetched;
+            }
+        }
+        if let Some(records) = results.iter_mut().find_map(|result| result.fetched.as_mut().ok()) {
+            records.last_attempt_waits = self.call.admission == Admission::Draining;
+        }
+        results
+    }
+
+    fn new_admission(&self) -> Option<Admission> {
+        Some(self.partitions.admit_share(&self.group, &self.request)).filter(|new| *new != self.call.admission)
+    }
+
+    async fn wait(&self, began: Instant) -> (Vec<ShareResult>, bool) {
         loop {
+            let holdings_changed = self.group.changed.notified();
+            self.call.update(|progress| {
+                if !progress.max_wait.is_zero() && self.new_admission().is_some() {
+                    progress.max_wait = Duration::ZERO;
+                }
+            });
             let due = began + self.call.due();
             if due <= Instant::now() {
-                return self.end();
+                let ended = self.end();
+                let now = self.partitions.shared.clock.moment();
+                self.group.holdings.lock().fetched(now, self.call.admission);
+                return ended;
             }
-            let _ = timeout_at(due, self.call.changed.notified()).await;
+            let _ = timeout_at(due, select(pin!(self.call.changed.notified()), pin!(holdings_changed))).await;
         }
     }
 
-    /// Takes the results, and removes the fetch from the queues in which it still waits.
-    fn end(&self) -> Vec<ShareResult> {
+    /// Removes the fetch from the queues in which it still waits. Returns the results, and whether they are final.
+    fn end(&self) -> (Vec<ShareResult>, bool) {
         let Some(mut progress) = self.call.end() else {
-            return Vec::new();
+            return (Vec::new(), true);
         };
         for stops in self.call.route.chunk_by(|a, b| a.worker == b.worker) {
             if stops.iter().any(|stop| progress.stages[stop.index] != Stage::Done) {
@@ -205,13 +295,13 @@ impl Pending {
                 );
             }
         }
-        progress.results
+        (progress.results, progress.is_final)
     }
 }
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        for ShareResult { partition, fetched, .. } in self.end() {
+        for ShareResult { partition, fetched, .. } in self.end().0 {
             if let Ok(records) = fetched
                 && !records.acquired.is_empty()
             {

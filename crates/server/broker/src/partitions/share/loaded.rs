@@ -23,6 +23,7 @@ use crate::backend::{ShareActivity, ShareFetch};
 use crate::partitions::state::context::Context;
 use crate::partitions::state::hosted::Hosted;
 use crate::partitions::state::share_call::{ShareCall, Stage, Stop};
+use crate::partitions::state::share_holdings::Reported;
 use crate::partitions::state::shared::Shared;
 use crate::partitions::state::shares::{DeadLetterCall, Finished, ShareKey, ShareStoreCall, ShareStoreId, Totals};
 
@@ -31,6 +32,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Loaded {
     pub core: SharePartition,
+    pub reported: Reported,
     pub leader_epoch: LeaderEpoch,
     pub incarnation: u64,
     pub is_closed: bool,
@@ -94,6 +96,7 @@ impl Loaded {
         let image = ctx.shared.hosting.image.load();
         Loaded {
             core: SharePartition::new(leader_epoch, epochs, settings(&image, &key.group)),
+            reported: Reported::new(ctx.shared.sharing.group(&key.group), key.partition),
             leader_epoch,
             incarnation: ctx.next_request().0,
             is_closed: false,
@@ -204,6 +207,7 @@ impl Step<'_> {
         loaded
             .core
             .step(self.ctx.now.moment, loaded.offsets, event, &mut loaded.effects);
+        loaded.reported.update(self.ctx.now.moment, &loaded.core);
     }
 
     pub fn acknowledge(&mut self, call: Arc<ShareCall>, index: usize, batches: Vec<AcknowledgementBatch>) {
@@ -226,6 +230,7 @@ impl Step<'_> {
         self.feed(Event::Fetch {
             id: call.id,
             member: Arc::clone(&call.member),
+            attempts: call.admission.attempts_in(stop.partition),
         });
     }
 

@@ -191,11 +191,13 @@ impl Step<'_> {
                 progress.check_memory(ORDERED_BYTES_EXPECTED);
             }
             let (room, now) = (progress.room, self.ctx.now.moment);
-            let offer = room.budget.offer(id, opened, aborted, room.records);
-            let Some(found) = loaded
+            let records_max = waiter.call.records_max(room, self.key.partition);
+            let offer = room.budget.offer(id, opened, aborted, records_max);
+            let found = loaded
                 .core
-                .acquire_in_order(now, loaded.offsets, offer, &mut loaded.effects)
-            else {
+                .acquire_in_order(now, loaded.offsets, offer, &mut loaded.effects);
+            loaded.reported.update(now, &loaded.core);
+            let Some(found) = found else {
                 return false;
             };
             let records = found.batches.into_iter().map(Batch::into_bytes).collect();
@@ -220,13 +222,13 @@ impl Step<'_> {
                 batches: fitting.headers(),
                 aborted: &read.aborted,
                 mode: waiter.call.limits.mode,
-                records_max: progress.room.records,
+                records_max: waiter.call.records_max(progress.room, self.key.partition),
                 batch_size: waiter.call.limits.batch_size,
             };
-            let Some(found) = loaded
-                .core
-                .acquire(self.ctx.now.moment, loaded.offsets, offer, &mut loaded.effects)
-            else {
+            let now = self.ctx.now.moment;
+            let found = loaded.core.acquire(now, loaded.offsets, offer, &mut loaded.effects);
+            loaded.reported.update(now, &loaded.core);
+            let Some(found) = found else {
                 return false;
             };
             loaded.sizes = fitting.sizes().or(loaded.sizes);
@@ -276,6 +278,11 @@ impl Waiter {
         let (acquired, count) = found;
         let bytes = records.iter().map(|piece| piece.len() as u64).sum();
         shared.metrics.fetched_bytes.add(bytes);
-        progress.deliver(self.index, SharedRecords { records, acquired }, count);
+        let records = SharedRecords {
+            records,
+            acquired,
+            last_attempt_waits: false,
+        };
+        progress.deliver(self.index, records, count);
     }
 }

@@ -17,6 +17,7 @@ pub(crate) mod replies;
 pub(crate) mod roles;
 pub(crate) mod scrubbing;
 pub(crate) mod share_call;
+pub(crate) mod share_holdings;
 pub(crate) mod shares;
 pub(crate) mod slow_log;
 pub(crate) mod unverified;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_partition::Budget;
-use klamm_sharing::{Member, RequestId};
+use klamm_sharing::{Admission, Member, Readiness, RequestId};
 use klamm_types::{ErrorCode, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use crate::api::PartitionError;
 use crate::backend::{ShareFetch, ShareLimits, ShareRequest, ShareResult, SharedRecords};
 use crate::memory::Lease;
+use crate::partitions::state::share_holdings::GroupHoldings;
 
 /// How long a fetch waits for the coordinator or the disk, even if its maximum wait is shorter.
 const PREPARATION_MAX: Duration = Duration::from_secs(5);
@@ -26,6 +27,8 @@ pub(crate) struct ShareCall {
     pub group: Arc<str>,
     pub member: Member,
     pub limits: ShareLimits,
+    pub admission: Admission,
+    holdings: Arc<GroupHoldings>,
     /// The partitions to fetch, in the order in which they are visited.
     pub route: Vec<Stop>,
     /// Signals a change of [`Progress::due`].
@@ -49,8 +52,10 @@ pub(crate) struct Progress {
     pub results: Vec<ShareResult>,
     pub stages: Vec<Stage>,
     pub room: Room,
+    /// A partition has ended the wait, so the response must be sent.
+    pub is_final: bool,
     memory: Lease,
-    max_wait: Duration,
+    pub max_wait: Duration,
     open_acknowledgements: usize,
     preparing: usize,
 }
@@ -79,7 +84,13 @@ impl Room {
 }
 
 impl ShareCall {
-    pub fn new(id: RequestId, request: &ShareRequest, route: Vec<Stop>) -> ShareCall {
+    pub fn new(
+        id: RequestId,
+        request: &ShareRequest,
+        route: Vec<Stop>,
+        admission: Admission,
+        holdings: Arc<GroupHoldings>,
+    ) -> ShareCall {
         let (parts, limits) = (&request.partitions, request.limits);
         let results = parts.iter().map(|part| ShareResult {
             partition: part.partition,
@@ -95,7 +106,14 @@ impl ShareCall {
             ShareFetch::First | ShareFetch::Again => Stage::Preparing,
         });
         let can_deliver = !route.is_empty() && limits.max_records > 0;
+        let may_wait = match admission {
+            Admission::Ordinary | Admission::Isolated => true,
+            // A member that states its readiness must learn at once that a last attempt waits.
+            Admission::Draining => limits.readiness == Readiness::Unknown,
+            Admission::LastAttempt(..) => false,
+        };
         let progress = Progress {
+            is_final: false,
             results: results.collect(),
             stages: stages.collect(),
             room: Room {
@@ -103,7 +121,11 @@ impl ShareCall {
                 records: limits.max_records,
             },
             memory: request.memory.clone(),
-            max_wait: if can_deliver { limits.max_wait } else { Duration::ZERO },
+            max_wait: if can_deliver && may_wait {
+                limits.max_wait
+            } else {
+                Duration::ZERO
+            },
             open_acknowledgements: parts.iter().filter(|part| !part.acknowledgements.is_empty()).count(),
             preparing: route.len(),
         };
@@ -112,6 +134,8 @@ impl ShareCall {
             group: Arc::clone(&request.group),
             member: Arc::clone(&request.member),
             limits,
+            admission,
+            holdings,
             route,
             changed: Notify::new(),
             progress: Mutex::new(Some(progress)),
@@ -129,6 +153,16 @@ impl ShareCall {
             self.changed.notify_one();
         }
         Some(result)
+    }
+
+    /// How many more records the fetch may acquire in this partition.
+    pub fn records_max(&self, room: Room, partition: TopicPartition) -> u32 {
+        let attempts = self.admission.attempts_in(partition);
+        if self.holdings.holdings.lock().allows(&self.member, attempts) {
+            room.records
+        } else {
+            0
+        }
     }
 
     /// `None` if the call has ended.
@@ -183,6 +217,11 @@ impl Progress {
         fits
     }
 
+    fn finish(&mut self) {
+        self.max_wait = Duration::ZERO;
+        self.is_final = true;
+    }
+
     /// Ends the wait, and adds `count` acquired records to the response.
     pub fn deliver(&mut self, index: usize, records: SharedRecords, count: u32) {
         let bytes = records.records.iter().map(|piece| piece.len()).sum();
@@ -192,7 +231,7 @@ impl Progress {
             self.room.budget = Budget::default();
         }
         self.room.records = self.room.records.saturating_sub(count);
-        self.max_wait = Duration::ZERO;
+        self.finish();
         self.results[index].fetched = Ok(records);
         self.advance(index, Stage::Done);
     }
@@ -202,7 +241,7 @@ impl Progress {
     pub fn fail(&mut self, index: usize, mut error: PartitionError) {
         match error.code {
             ErrorCode::ShareSessionNotFound => return self.deliver(index, SharedRecords::default(), 0),
-            ErrorCode::NotLeaderOrFollower => self.max_wait = Duration::ZERO,
+            ErrorCode::NotLeaderOrFollower => self.finish(),
             ErrorCode::KafkaStorageError | ErrorCode::UnknownTopicOrPartition => {}
             ErrorCode::GroupIdNotFound => error.code = ErrorCode::UnknownTopicOrPartition,
             _ => error.code = ErrorCode::OffsetNotAvailable,

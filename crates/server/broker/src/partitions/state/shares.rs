@@ -1,5 +1,6 @@
 //! The messages to and from share-partitions, and the state that they share across workers.
 
+use std::hash::Hash;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
@@ -14,6 +15,7 @@ use tokio::sync::oneshot;
 use crate::backend::ShareActivity;
 use crate::partitions::state::mailbox::Mailbox;
 use crate::partitions::state::share_call::ShareCall;
+use crate::partitions::state::share_holdings::GroupHoldings;
 
 /// A share-partition's request to the coordinator of its group.
 #[derive(Debug)]
@@ -116,22 +118,29 @@ pub(crate) struct Sharing {
     pub store_calls: Mailbox<ShareStoreCall>,
     pub dead_letter_calls: Mailbox<DeadLetterCall>,
     totals: Mutex<HashMap<GroupTopic, Weak<Mutex<Totals>>>>,
+    groups: Mutex<HashMap<Arc<str>, Weak<GroupHoldings>>>,
 }
 
 impl Sharing {
     pub fn totals(&self, key: &ShareKey) -> Arc<Mutex<Totals>> {
-        let mut all = self.totals.lock();
-        // Unused entries are removed before the table grows.
-        if all.len() == all.capacity() {
-            all.retain(|_, totals| totals.strong_count() > 0);
-            let used = all.len();
-            all.reserve(used);
-        }
-        let known = all.entry((Arc::clone(&key.group), key.partition.topic)).or_default();
-        let totals = known.upgrade().unwrap_or_default();
-        *known = Arc::downgrade(&totals);
-        totals
+        find_or_create(&mut self.totals.lock(), (Arc::clone(&key.group), key.partition.topic))
     }
+
+    pub fn group(&self, group: &Arc<str>) -> Arc<GroupHoldings> {
+        find_or_create(&mut self.groups.lock(), Arc::clone(group))
+    }
+}
+
+fn find_or_create<K: Eq + Hash, T: Default>(all: &mut HashMap<K, Weak<T>>, key: K) -> Arc<T> {
+    // Unused entries are removed before the table grows.
+    if all.len() == all.capacity() {
+        all.retain(|_, value| value.strong_count() > 0);
+        all.reserve(all.len());
+    }
+    let known = all.entry(key).or_default();
+    let value = known.upgrade().unwrap_or_default();
+    *known = Arc::downgrade(&value);
+    value
 }
 
 impl Totals {

@@ -62,6 +62,7 @@ fn fetch(member: &str, partitions: &[TopicPartition], max_records: u32) -> Share
             max_records,
             batch_size: max_records,
             mode: AcquireMode::RecordLimit,
+            ..ShareLimits::NONE
         },
     }
 }

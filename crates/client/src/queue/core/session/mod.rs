@@ -3,15 +3,18 @@
 //! A session has one request in flight, so an acknowledgement cannot overtake a fetch. A fetch therefore waits at the
 //! broker only if the session holds no lock and has nothing to acknowledge.
 
+mod last_attempts;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use klamm_types::{ErrorCode, Moment, NodeId, Offset};
 
+use self::last_attempts::LastAttempts;
 use super::retry::Retry;
 use super::{
     Acquired, CoreConfig, Effect, FINAL_EPOCH, FIRST_EPOCH, Failure, Fetch, Key, Kind, Output, Prefetched, Range,
-    Request, Response, SHORT_WAIT, Ticket,
+    Readiness, Request, Response, SHORT_WAIT, Ticket,
 };
 use crate::queue::error::AcknowledgeError;
 
@@ -52,6 +55,7 @@ pub(super) struct Session {
     locks: BTreeMap<(Key, Offset), Lock>,
     unsent: Acknowledgements,
     renewal: Renewal,
+    last_attempts: LastAttempts,
     in_flight: Option<InFlight>,
     retry: Retry,
     /// Paces the fetches that must not wait at the broker.
@@ -84,6 +88,7 @@ struct InFlight {
 pub(super) struct Allowance {
     pub records_max: usize,
     pub wait_max: Duration,
+    pub readiness: Readiness,
 }
 
 impl Session {
@@ -97,6 +102,7 @@ impl Session {
             locks: BTreeMap::new(),
             unsent: BTreeMap::new(),
             renewal: Renewal::default(),
+            last_attempts: LastAttempts::default(),
             in_flight: None,
             retry: Retry::new(config),
             probe_at: Moment::default(),
@@ -243,7 +249,8 @@ impl Session {
 
     fn send(&mut self, now: Moment, sent: Acknowledgements, fetch: Option<Fetch>, out: &mut Output) {
         let id = out.next_id();
-        if fetch.is_some() {
+        if let Some(fetch) = &fetch {
+            self.last_attempts.was_ready = fetch.readiness == Readiness::Ready;
             self.last_fetch = id;
             self.registered.clone_from(&self.wanted);
         }
@@ -274,8 +281,9 @@ impl Session {
         if unsent.any(|((key, _), (range, _))| range.kind == Kind::Renew || !self.wanted.contains(key)) {
             return None;
         }
-        let may_wait = self.locks.is_empty() && self.unsent.is_empty();
-        if !may_wait && self.unsent.is_empty() && !out.is_due(now, self.probe_at) {
+        let may_wait = self.locks.is_empty() && self.unsent.is_empty() && !self.is_summoned();
+        let has_become_ready = allowance.readiness == Readiness::Ready && !self.last_attempts.was_ready;
+        if !may_wait && !has_become_ready && self.unsent.is_empty() && !out.is_due(now, self.probe_at) {
             return None;
         }
         Some(Fetch {
@@ -283,6 +291,7 @@ impl Session {
             forgotten: self.registered.difference(&self.wanted).copied().collect(),
             records_max: allowance.records_max,
             wait_max: if may_wait { allowance.wait_max } else { Duration::ZERO },
+            readiness: allowance.readiness,
         })
     }
 
@@ -302,7 +311,7 @@ impl Session {
             if let (Kind::Renew, Ok(()), Some(lock)) = (range.kind, outcome, self.locks.get_mut(&place)) {
                 lock.expires = expires;
             }
-            has_finished_records |= outcome.is_ok() && matches!(range.kind, Kind::Accept | Kind::Reject);
+            has_finished_records |= outcome.is_ok() && range.kind.finishes();
             out.settle(range.kind, waiters, outcome);
         }
         if has_finished_records {
@@ -326,6 +335,8 @@ impl Session {
                 Err(_) => {}
             }
         }
+        self.last_attempts.is_summoned = response.last_attempt_waits;
+        self.note_last_attempts(response.last_attempt_from);
         let is_failing = failure.is_some();
         match failure {
             Some(failure) => self.retry.failed(now, failure, out),
@@ -399,6 +410,7 @@ impl Session {
             out.settle(range.kind, waiters, Err(AcknowledgeError::LOCK_LOST));
         }
         self.epoch = FIRST_EPOCH;
+        self.last_attempts = LastAttempts::default();
         self.registered.clear();
         self.buffer.clear();
         self.locks.clear();
