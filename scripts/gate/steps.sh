@@ -154,8 +154,8 @@ run_tiering() { DYNAMIC_KLAMM=$target/debug/klamm tests/tiering/run "$tested/kla
 step damaged-files 30 needs=venv,cc,build reads="$python",tests/damaged-files
 run_damaged-files() { tests/damaged-files/run "$target/debug/klamm" ${quick:+--quick}; }
 
-step check 15 needs=venv,binaries reads="$python",tests/check,docs/examples
-run_check() { tests/check/run "$tested/klamm" ${quick:+--quick}; }
+step check 15 needs=venv,build,binaries reads="$python",tests/check,docs/examples,crates/client
+run_check() { RUST_EXAMPLES=$target/debug/examples tests/check/run "$tested/klamm" ${quick:+--quick}; }
 
 # Installs the wheel and the npm package outside the checkout, and runs users' tests with them.
 step installed 18 needs=venv,npm,binaries reads="$python",tests/packages,deploy,docs,README.md,package.json,pyproject.toml

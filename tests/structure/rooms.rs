@@ -8,7 +8,6 @@ use crate::files::{read, root, tracked};
 /// The folders that all others need come first. The `mod.rs` of a folder may use everything in the folder.
 const ROOMS: &[&str] = &[
     "clock",
-    "log_limit",
     "metrics",
     "log_queue",
     "memory",

@@ -30,9 +30,9 @@ use std::time::Duration;
 use tokio::runtime::{Handle, Runtime};
 
 use crate::{
-    ClientBuilder, CommitError, ConsumeError, ConsumerBuilder, ConsumerRecord, Delivery, DeliveryFuture, FlushError,
-    MetadataError, OffsetTracker, ProduceError, ProducerBuilder, ProducerConfigError, ProducerRecord,
-    ProducerStatistics, SendError, background,
+    AcknowledgeError, ClientBuilder, CommitError, ConsumeError, ConsumerBuilder, ConsumerRecord, Delivery,
+    DeliveryFuture, FlushError, MetadataError, OffsetTracker, ProduceError, ProducerBuilder, ProducerConfigError,
+    ProducerRecord, ProducerStatistics, QueueConsumerBuilder, QueueDelivery, QueueError, SendError, background,
 };
 
 /// A runtime that may be dropped anywhere. Dropping a plain runtime panics in async code.
@@ -115,6 +115,14 @@ impl Client {
     pub fn consumer(&self, builder: ConsumerBuilder) -> Consumer {
         Consumer {
             consumer: self.block_on(async { builder.build() }),
+            worker: Arc::clone(&self.worker),
+        }
+    }
+
+    /// The blocking form of [`QueueConsumerBuilder::build`].
+    pub fn queue(&self, builder: QueueConsumerBuilder) -> QueueConsumer {
+        QueueConsumer {
+            consumer: builder.build(),
             worker: Arc::clone(&self.worker),
         }
     }
@@ -242,6 +250,42 @@ impl Deref for Consumer {
 
 impl DerefMut for Consumer {
     fn deref_mut(&mut self) -> &mut crate::Consumer {
+        &mut self.consumer
+    }
+}
+
+/// The blocking form of [`crate::QueueConsumer`], to which it dereferences for `subscribe` and `try_recv`. To wait for a
+/// confirmation, pass it to [`Client::block_on`].
+#[derive(Debug)]
+pub struct QueueConsumer {
+    consumer: crate::QueueConsumer,
+    worker: Arc<Worker>,
+}
+
+impl QueueConsumer {
+    /// # Errors
+    /// See [`QueueError`].
+    pub fn recv(&mut self) -> Result<QueueDelivery, QueueError> {
+        self.worker.handle.block_on(self.consumer.recv())
+    }
+
+    /// # Errors
+    /// An accept or reject was not confirmed. The consumer is closed nevertheless.
+    pub fn close(self) -> Result<(), AcknowledgeError> {
+        self.worker.handle.block_on(self.consumer.close())
+    }
+}
+
+impl Deref for QueueConsumer {
+    type Target = crate::QueueConsumer;
+
+    fn deref(&self) -> &crate::QueueConsumer {
+        &self.consumer
+    }
+}
+
+impl DerefMut for QueueConsumer {
+    fn deref_mut(&mut self) -> &mut crate::QueueConsumer {
         &mut self.consumer
     }
 }

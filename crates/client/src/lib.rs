@@ -16,7 +16,7 @@
 //!   quorum.
 //! * [`Security`]: TLS and logins.
 //! * [`Properties`]: settings under the names of Java's client and librdkafka.
-//! * [`blocking`]: a producer and a consumer for programs without async code.
+//! * [`blocking`]: a producer and consumers for programs without async code.
 //! * `schemas`, with the feature of this name: typed records in Avro, JSON Schema or Protobuf, and schema registries.
 //!
 //! When a broker fails, the client asks the other brokers every 20 ms for the new leaders of its partitions and skips
@@ -37,7 +37,6 @@ mod consumer;
 mod dead_letters;
 mod error;
 mod from_configs;
-mod log_limit;
 mod metadata;
 mod net;
 mod other_ports;

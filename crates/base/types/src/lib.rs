@@ -6,6 +6,7 @@ mod causes;
 mod epochs;
 mod error_code;
 mod ids;
+mod log_limit;
 pub mod planted;
 mod plural;
 mod position;
@@ -24,6 +25,7 @@ pub use ids::{
     LogStartOffset, NodeId, Offset, PartitionEpoch, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId,
     TopicPartition, Uuid, UuidError,
 };
+pub use log_limit::LogLimit;
 pub use plural::counted;
 pub use position::{Position, consumer_lag};
 pub use replicas::short_of_replicas;

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use klamm_types::LogLimit;
+
 use super::error::{FlushError, ProduceError};
-use crate::log_limit::LogLimit;
 
 /// The failed records of a producer and its clones. A *mark* is the value of `records` at an earlier time.
 #[derive(Debug, Default)]

@@ -127,8 +127,8 @@ impl fmt::Debug for QueueDelivery {
 
 /// Resolves when the cluster has confirmed an acknowledgement, or when the acknowledgement has failed.
 ///
-/// The acknowledgement is sent even if this future is dropped. A failure is then logged as a warning, at most every ten
-/// seconds, and [`QueueConsumer::close`](crate::QueueConsumer::close) reports a failed accept or reject.
+/// The acknowledgement is sent even if this future is dropped. A failure is then logged as a warning, at most once a
+/// second, and [`QueueConsumer::close`](crate::QueueConsumer::close) reports a failed accept or reject.
 ///
 /// Acknowledgements share requests, so awaiting several confirmations together is much faster than awaiting each before
 /// the next record.

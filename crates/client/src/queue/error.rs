@@ -44,8 +44,6 @@ pub enum QueueError {
     LimitReached,
     #[error("the queue consumer has no topics; call subscribe first")]
     NotSubscribed,
-    #[error("the library's background threads are unavailable, and the caller has no tokio runtime")]
-    NoRuntime,
 }
 
 impl QueueError {
@@ -62,8 +60,7 @@ impl QueueError {
             QueueError::BadSetting { .. }
             | QueueError::Refused { .. }
             | QueueError::LimitReached
-            | QueueError::NotSubscribed
-            | QueueError::NoRuntime => false,
+            | QueueError::NotSubscribed => false,
         }
     }
 }

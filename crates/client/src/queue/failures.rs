@@ -2,15 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
+use klamm_types::LogLimit;
 use parking_lot::Mutex;
 
 use super::core::Kind;
 use super::error::AcknowledgeError;
-
-/// The minimum time between two warnings of one consumer.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The failed acknowledgements of one consumer.
 #[derive(Debug)]
@@ -23,7 +20,7 @@ pub(super) struct Failures {
     ignored: Option<AcknowledgeError>,
     /// The number of ignored failures since the latest warning, and the newest of them.
     unlogged: Option<(u64, AcknowledgeError)>,
-    logged_at: Option<Instant>,
+    log_limit: LogLimit,
 }
 
 /// A failure on its way to the program. Dropping it without [`Failed::observe`] logs a warning.
@@ -42,7 +39,7 @@ impl Failures {
             pending: BTreeMap::new(),
             ignored: None,
             unlogged: None,
-            logged_at: None,
+            log_limit: LogLimit::default(),
         }
     }
 
@@ -58,14 +55,13 @@ impl Failures {
         };
         self.ignored = self.ignored.or(kind.finishes().then_some(error));
         self.unlogged = Some((self.unlogged.map_or(1, |(count, _)| count + 1), error));
-        if self.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+        if self.log_limit.may_log().is_some() {
             self.log();
         }
     }
 
     fn log(&mut self) {
         if let Some((count, error)) = self.unlogged.take() {
-            self.logged_at = Some(Instant::now());
             tracing::warn!(
                 group = self.group,
                 count,

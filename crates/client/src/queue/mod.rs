@@ -19,7 +19,6 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::Stream;
-use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, coop};
 
 pub use self::builder::QueueConsumerBuilder;
@@ -95,9 +94,6 @@ impl QueueConsumer {
     pub fn subscribe<T: Into<Arc<str>>>(&mut self, topics: impl IntoIterator<Item = T>) -> Result<(), QueueError> {
         let topics = topics.into_iter().map(Into::into).collect();
         self.exchange.config.check(&topics)?;
-        if !self.shared.client.is_in_background() && Handle::try_current().is_err() {
-            return Err(QueueError::NoRuntime);
-        }
         self.exchange.subscribe(&topics);
         if self.task.is_some() {
             self.shared.state.lock().core.resubscribe();

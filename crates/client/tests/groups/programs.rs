@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake};
 use std::time::Duration;
 
+use klamm_client::admin::AlterConfig;
 use klamm_client::{
     Client, ConsumeError, ConsumerBuilder, ErrorCode, GroupProtocol, MetadataError, Offset, OffsetReset,
     ProducerRecord, blocking,
@@ -93,6 +94,17 @@ fn a_program_without_async_code_produces_and_consumes() {
     assert_eq!(consumer.poll(Duration::ZERO).unwrap(), []);
     consumer.close().unwrap();
     assert_eq!(client.block_on(committed(&scene)), [1]);
+    let earliest = [AlterConfig::Set {
+        name: "share.auto.offset.reset".to_owned(),
+        value: "earliest".to_owned(),
+    }];
+    client
+        .block_on(client.admin().alter_group_configs(&scene.topic, &earliest))
+        .unwrap();
+    let mut queue = client.queue(client.queue_consumer_builder(&scene.topic));
+    queue.subscribe([scene.topic.as_str()]).unwrap();
+    client.block_on(queue.recv().unwrap().accept()).unwrap();
+    queue.close().unwrap();
 
     // The async types work without a runtime, and outlive the blocking client.
     let producer = client.producer_builder().build().unwrap();

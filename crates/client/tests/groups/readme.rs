@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use klamm_client::{Client, ConsumerRecord, OffsetReset, QueueConfig};
+use klamm_client::{Client, ConsumerRecord, OffsetReset};
 
 pub async fn consume(client: &Client, topic: &str, bill: impl Fn(&ConsumerRecord)) -> Result<(), Box<dyn Error>> {
     let builder = client.consumer_builder().offset_reset(OffsetReset::Earliest);
@@ -19,9 +19,10 @@ pub async fn consume(client: &Client, topic: &str, bill: impl Fn(&ConsumerRecord
 }
 
 pub async fn work(client: &Client, topic: &str, run: impl Fn(&ConsumerRecord)) -> Result<(), Box<dyn Error>> {
-    let mut queue = client.queue_consumer([topic], QueueConfig::new(format!("{topic}-workers")))?;
+    let mut queue = client.queue_consumer_builder(format!("{topic}-workers")).build();
+    queue.subscribe([topic])?;
     loop {
-        let delivery = match queue.receive().await {
+        let delivery = match queue.recv().await {
             Err(error) if error.is_retriable() => continue,
             received => received?,
         };

@@ -14,7 +14,6 @@ pub mod coordinator;
 pub mod data_threads;
 pub mod disk_threads;
 pub mod grpc;
-pub mod log_limit;
 pub mod log_queue;
 pub mod memory;
 pub mod metrics;

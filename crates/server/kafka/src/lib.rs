@@ -35,7 +35,7 @@ mod share_sessions;
 mod topics;
 
 pub use access::{Access, Resource};
-pub use klamm_broker::log_limit::LogLimit;
+pub use klamm_types::LogLimit;
 pub use loggers::LoggerLevels;
 pub use logins::Logins;
 pub use metrics::Metrics;

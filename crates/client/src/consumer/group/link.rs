@@ -10,7 +10,7 @@ use std::sync::{Arc, LazyLock, mpsc};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use klamm_types::{Moment, NodeId};
+use klamm_types::{LogLimit, Moment, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
@@ -20,7 +20,6 @@ use crate::client::Client;
 use crate::consumer::error::ConsumeError;
 use crate::consumer::task::Shared;
 use crate::error::{MetadataError, RequestError};
-use crate::log_limit::LogLimit;
 use crate::metadata::{Broker, Creation, Interest};
 use crate::net::Connection;
 

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use klamm_coordinator::Memory;
 use klamm_replication::producers::ProducerMemory;
+use klamm_types::LogLimit;
 use parking_lot::Mutex;
 
-use crate::log_limit::LogLimit;
 use crate::metrics::{Family, Gauge};
 
 /// For this long after a refusal, a budget counts as refusing, unless much of it was freed.

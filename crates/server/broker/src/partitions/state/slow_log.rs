@@ -4,9 +4,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use klamm_types::{ErrorCode, NodeId};
+use klamm_types::{ErrorCode, LogLimit, NodeId};
 
-use crate::log_limit::LogLimit;
 use crate::partitions::state::produce_trace::ProduceTrace;
 
 /// Work that writes wait for.
