@@ -107,20 +107,22 @@ const NEED_TIERING: [Bug; 5] = [
 const NEED_DISKS: [Bug; 2] = [Bug::SwitchToUnsyncedCopy, Bug::ResumeUnansweredSwitch];
 /// The first seeds that catch the rare bugs, from the table that this test prints. The search begins there and wraps
 /// around, so an outdated entry only costs time.
-const LATE_SEEDS: [(Bug, u64); 15] = [
+const LATE_SEEDS: [(Bug, u64); 17] = [
+    (Bug::LoseEpochFile, 62),
+    (Bug::KeepEpochOnRemoval, 32),
     (Bug::TakeAbsenceForDeletion, 102),
-    (Bug::TrustAbortIndex, 31),
+    (Bug::TrustAbortIndex, 334),
     (Bug::OrderPointsByTime, 41),
     (Bug::LeadOnAfterFailedAppend, 246),
     (Bug::TrustEmptyDirectory, 38),
     (Bug::TrustOldSnapshot, 20),
     (Bug::TrustPageCache, 66),
-    (Bug::AcceptLateCopy, 34),
+    (Bug::AcceptLateCopy, 80),
     (Bug::PromoteAtZeroLag, 141),
     (Bug::LeadAgainstTier, 40),
     (Bug::FinishBelowMinimum, 27),
     (Bug::KeepRemovedEligible, 22),
-    (Bug::TrustDeposedShareLeader, 176),
+    (Bug::TrustDeposedShareLeader, 177),
     (Bug::DeliverWithoutLease, 145),
     (Bug::TrustSourceLog, 57),
 ];
