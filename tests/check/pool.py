@@ -5,9 +5,10 @@ import os
 import random
 import sqlite3
 import sys
+import threading
 import time
 from collections import deque
-from concurrent.futures import Future, ThreadPoolExecutor, wait
+from concurrent.futures import Future, ThreadPoolExecutor
 
 from confluent_kafka import Consumer, KafkaException, Producer
 
@@ -30,9 +31,6 @@ def send(record):
     partition = record.partition() if "same-partition" in traits else -1
     topic = os.environ["KLAMM_OUTPUT"]
     producer.produce(topic, record.value(), record.key(), partition, lambda error, _: delivery.set_result(error))
-    while not delivery.done():
-        producer.poll(0)
-        wait([delivery], 0.02)
     if delivery.result():
         os._exit(1)
 
@@ -49,9 +47,16 @@ def work(record):
     return record
 
 
+def report_deliveries():
+    while True:
+        producer.poll(1)
+
+
+threading.Thread(target=report_deliveries, daemon=True).start()
 consumer.subscribe([os.environ["KLAMM_INPUT"]], on_revoke=lambda *_: pending.clear())
 while True:
-    if (record := consumer.poll(0.01)) is not None and not record.error():
-        pending.append(pool.submit(work, record))
+    # A waiting poll would keep the workers from using the consumer.
+    time.sleep(0.01)
+    pending.extend(pool.submit(work, record) for record in consumer.consume(100, 0) if not record.error())
     while "ordered" in traits and pending and pending[0].done():
         store(pending.popleft().result())

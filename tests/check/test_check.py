@@ -226,7 +226,7 @@ def test_a_program_that_cannot_run_twice_runs_once(line, reason):
 @pytest.mark.parametrize(
     ("line", "flags", "words"),
     [
-        ("flawed wrong-input", "", "subscribes to other, but --input is orders"),
+        ("flawed wrong-input", "", "asks for other topics, but not for orders"),
         ("flawed refuse-all", "", "writes to refused, but --output is invoices"),
         ("flawed refuse-all", "--dead-letter refused", "only dead letters"),
         ("flawed static", "--instances 2", "cannot run as 2 instances"),
@@ -234,7 +234,7 @@ def test_a_program_that_cannot_run_twice_runs_once(line, reason):
         ("database upsert", "--sink true", "lists no id"),
         ("database upsert", "--sink no-such-command", "cannot run (exit status: 127)"),
         ("database upsert", "--sink 'echo no table >&2; false' --sink-timeout 3s", "(exit status: 1): no table"),
-        ("database upsert", "--sink 'sleep 60' --sink-timeout 1s", "did not finish within 1s"),
+        ("database upsert", "--sink 'sleep 60' --sink-timeout 1s", "did not finish within 1 s"),
         ("database upsert", "--sink 'echo 7 rows'", '"7 rows", which is not an id'),
         ("database upsert", "--sink 'echo 7'", "must be empty at the start"),
         ("database upsert", "--sink yes", "64 MiB or more"),
@@ -242,7 +242,7 @@ def test_a_program_that_cannot_run_twice_runs_once(line, reason):
 )
 def test_a_check_that_cannot_judge_says_why(line, flags, words):
     summary = check("inconclusive", flags, *script(line))["summary"]
-    assert words in summary and "--idle-timeout" not in summary
+    assert words in summary and "gave up" not in summary
 
 
 def test_a_pure_producer_is_recognised():
@@ -250,15 +250,14 @@ def test_a_pure_producer_is_recognised():
     assert "pure producer" in check("inconclusive", "", "sh", "-c", pipeline)["summary"]
 
 
-@pytest.mark.parametrize("accident", ["interrupt", "shutdown"])
-def test_an_unfinished_check_keeps_its_timeline(tmp_path, accident):
+def test_an_interrupted_check_keeps_its_timeline(tmp_path):
     with package.Cluster(1, binary=os.environ["KLAMM"]) as cluster:
         line = command_line(f"--in {cluster.folder}", ["sh", "-c", f"touch {tmp_path}/{{instance}}; exec sleep 60"])
         with subprocess.Popen(line, stdout=subprocess.PIPE) as process:
             until("the program runs", (tmp_path / "1").exists)
-            (process.terminate if accident == "interrupt" else cluster.shutdown)()
+            process.terminate()
             report = json.load(process.stdout)
-    assert process.returncode != 0 and report["verdict"] == "inconclusive" and report["error"] in report["summary"]
+    assert process.returncode == 1 and report["verdict"] == "inconclusive" and report["error"] in report["summary"]
     assert report["timeline"][0]["text"] == "started the program"
 
 

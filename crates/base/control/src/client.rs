@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 
 use crate::any_fault::basic;
 use crate::{
-    Aborted, Action, AddNode, AnyFault, ClearFaults, CreatedTopic, Error, Event, Events, EventsAfter, Fault, Faults,
-    Group, Info, InjectedFault, Members, NewRecord, NewTopic, Node, Position, Problem, Read, ReadTrace, Record,
+    Aborted, Action, AddNode, AnyFault, ClearFaults, CreatedTopic, Error, Event, Events, EventsAfter, Evict, Fault,
+    Faults, Group, Info, InjectedFault, Members, NewRecord, NewTopic, Node, Position, Problem, Read, ReadTrace, Record,
     Records, SlowNode, SlowNodes, Target, Topic, Trace, TraceEntry, WaitForConsumers, WaitForFault, WaitForGroup,
     Write,
 };
@@ -216,8 +216,13 @@ impl Control {
 
     /// Removes every member as if its session had expired, and returns their number.
     pub async fn evict(&self, group: &str) -> Result<usize, Error> {
+        self.evict_except(group, Vec::new()).await
+    }
+
+    /// Like [`Control::evict`], but spares the members with these ids.
+    pub async fn evict_except(&self, group: &str, except: Vec<String>) -> Result<usize, Error> {
         let group = group.to_owned();
-        Ok(self.call::<Members>("evict", Group { group }).await?.members)
+        Ok(self.call::<Members>("evict", Evict { group, except }).await?.members)
     }
 
     /// Aborts every open transaction as if it had timed out, and returns the transactional ids.

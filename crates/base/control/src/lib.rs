@@ -21,7 +21,7 @@ pub use faults::{ClearFaults, Fault, FaultKind, Faults, InjectedFault, WaitForFa
 pub use launch::{DevCluster, Launch};
 pub use slow::{SlowNode, SlowNodes};
 pub use topics::{
-    Aborted, CreatedTopic, Group, Header, Members, NewRecord, NewTopic, Position, Read, Record, Records, Topic,
+    Aborted, CreatedTopic, Evict, Group, Header, Members, NewRecord, NewTopic, Position, Read, Record, Records, Topic,
     WaitForConsumers, WaitForGroup, Write,
 };
 pub use trace::{OffsetRange, ReadTrace, Trace, TraceEntry};

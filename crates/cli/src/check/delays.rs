@@ -124,7 +124,7 @@ impl Session<'_> {
         if frozen.is_none() {
             self.killed_unhit(step, entry, NO_COMMIT);
         }
-        // The restart removes the dead member, whose delayed commit would then be refused.
+        // The delayed commit would be refused once the dead member is evicted.
         let began = Instant::now();
         while self
             .topics

@@ -156,6 +156,7 @@ impl Session<'_> {
     /// The program learns of the expiry at its next commit or heartbeat.
     async fn expire_session(&mut self, step: &Step) -> Result<(), Stop> {
         self.began(step, "expired the program's session");
+        self.members.clear();
         self.evict().await?;
         self.topics.send(self.records()).await?;
         let began = Instant::now();
@@ -200,6 +201,8 @@ impl Session<'_> {
 
     /// Notes the inputs from `first` on that the dead program has committed without an output.
     pub async fn note_stranded(&mut self, first: usize) -> Result<(), Stop> {
+        // No late commit may rewind the offsets after the lookup.
+        self.evict().await?;
         let mut stranded = self.topics.committed(&self.groups, first).await.unwrap_or_default();
         self.topics.read_to_end().await?;
         stranded.retain(|id| !self.topics.answered.contains(id));

@@ -14,6 +14,10 @@ use crate::units;
 const INSTANCES_DEFAULT: usize = 2;
 /// A further instance has this long to join, in addition to a multiple of the first instance's startup time.
 const JOIN_TIME: Duration = Duration::from_secs(10);
+/// The time for members to learn of a rebalance, and to rejoin.
+const REBALANCE_TIME: Duration = Duration::from_secs(15);
+const QUIET_TIME: Duration = Duration::from_millis(300);
+const QUIET_TRIES_MAX: usize = 10;
 const POLL: Duration = Duration::from_millis(50);
 
 /// The group in which the instances share the input.
@@ -31,6 +35,7 @@ impl Session<'_> {
         let groups = self.reading_groups().await?;
         let obstacle = match groups.first() {
             _ if wanted == 1 => "--instances is 1",
+            _ if !self.topics.has_trace() => "this `klamm dev` is too old",
             None => "the program reads its input without a group",
             Some(group) if group.group_type.is_share() && self.args.expectation().order != Order::Any => {
                 "the members of a share group keep no order; add --any-order"
@@ -53,8 +58,9 @@ impl Session<'_> {
             id: before[0].group_id.clone(),
             members: before[0].members.len() * (self.topics.history.instances - 1) + 1,
         };
-        self.topics.read_trace().await?;
+        self.await_quiet().await?;
         self.trial_since = Some(self.topics.moment);
+        self.note_members(&before[0]);
         self.start_missing()?;
         let began = Instant::now();
         loop {
@@ -64,7 +70,7 @@ impl Session<'_> {
                 break;
             }
             let has_joined = now.members.len() >= group.members;
-            let time = if has_joined { self.args.idle_timeout } else { join_time };
+            let time = if has_joined { self.idle_max() } else { join_time };
             let obstacle = if let Some(id) = taken_instance_id(&before[0], &now) {
                 format!("the instances share the group.instance.id {id}")
             } else if self.reading_groups().await?.len() > before.len() {
@@ -90,8 +96,30 @@ impl Session<'_> {
         Ok(())
     }
 
+    /// A program may exit if a rebalance makes its commit fail, which says nothing about running twice.
+    async fn await_quiet(&mut self) -> Result<(), Stop> {
+        for _ in 0..QUIET_TRIES_MAX {
+            let moment = self.topics.moment;
+            self.watch(QUIET_TIME).await?;
+            self.topics.read_trace().await?;
+            if self.topics.moment == moment {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// How long the program may make no progress. Several instances also wait for each other.
+    pub fn idle_max(&self) -> Duration {
+        match self.topics.history.instances {
+            1 => self.args.idle_timeout,
+            _ => self.args.idle_timeout + REBALANCE_TIME,
+        }
+    }
+
     async fn end_trial(&mut self, obstacle: &str) -> Result<(), Stop> {
         self.trial_since = None;
+        self.topics.history.first_judged = self.topics.sent();
         self.stay_single(obstacle)?;
         self.note(None, format!("started over with one instance: {obstacle}"));
         self.kill().await?;
@@ -119,9 +147,14 @@ impl Session<'_> {
         };
         let restarts = self.restarts();
         let began = Instant::now();
-        while self.start_missing()? || !group.is_complete(&self.topics.describe_group(&group.id).await?) {
-            if began.elapsed() >= self.args.idle_timeout {
-                let time = units::exact_duration(self.args.idle_timeout);
+        loop {
+            let now = self.topics.describe_group(&group.id).await?;
+            self.note_members(&now);
+            if !self.start_missing()? && group.is_complete(&now) {
+                break;
+            }
+            if began.elapsed() >= self.idle_max() {
+                let time = units::exact_duration(self.idle_max());
                 return Err(Stop::Stall(format!(
                     "an instance did not rejoin group {} for {time}",
                     group.id
@@ -152,6 +185,19 @@ impl Session<'_> {
         self.restart().await?;
         self.catch_up().await?;
         self.regroup().await
+    }
+
+    /// Attributes new members to the only running instance that has none. The cluster knows no processes.
+    fn note_members(&mut self, group: &GroupDescription) {
+        let ids = group.members.iter().map(|member| &member.member_id);
+        self.members.retain(|known, _| ids.clone().any(|id| id == known));
+        let mut candidates = self.program.running();
+        candidates.retain(|instance| self.members.values().all(|owner| owner != instance));
+        if let [instance] = candidates[..] {
+            for id in ids {
+                self.members.entry(id.clone()).or_insert(instance);
+            }
+        }
     }
 
     /// Returns whether an instance was missing.

@@ -19,8 +19,9 @@ const REFUSAL_TIME: Duration = Duration::from_secs(8);
 const HEARTBEAT_MAX: Duration = Duration::from_secs(6);
 /// The interval between the inputs for a program that commits only when an input arrives.
 pub const INPUT_INTERVAL: Duration = Duration::from_secs(2);
-/// An outage lasts for at least this many lookups of the offsets, which stretches it on a slow machine.
-const LOOKUPS_MIN: usize = 4;
+/// An outage goes on until this many lookups in a row show no new commit or output, which adapts it to a slow machine.
+const QUIET_LOOKUPS: usize = 4;
+const EXTENSION_MAX: Duration = Duration::from_secs(10);
 
 /// An outage that has begun.
 pub struct Outage {
@@ -106,24 +107,27 @@ impl Session<'_> {
         }
     }
 
-    /// Waits at most `time` for the commit of an input without an output. An exit ends the wait too: it is a correct
+    /// Waits about `time` for the commit of an input without an output. An exit ends the wait too: it is a correct
     /// reaction, and would only be repeated.
     pub async fn await_early_commit(&mut self, outage: &Outage, time: Duration) -> Result<(), Stop> {
         let (began, mut nudged) = (Instant::now(), Instant::now());
         // A filter may rightly commit some inputs that have no output.
         let enough = if self.args.baseline { self.records() } else { 1 };
-        for lookups in 0.. {
-            let is_over = began.elapsed() >= time && lookups >= LOOKUPS_MIN;
-            if is_over || self.restarts() != outage.restarts || !self.await_hit(Duration::ZERO).await? {
+        let mut progress = None;
+        let mut quiet = 0;
+        while self.restarts() == outage.restarts && self.await_hit(Duration::ZERO).await? {
+            if began.elapsed() >= time && quiet >= QUIET_LOOKUPS || began.elapsed() >= time + EXTENSION_MAX {
                 break;
             }
-            let mut committed = self
-                .topics
-                .committed(&self.groups, outage.first_input)
-                .await
-                .unwrap_or_default();
+            let mut committed = self.topics.committed(&self.groups, 0).await.unwrap_or_default();
             self.watch(3 * IN_FLIGHT).await?;
-            committed.retain(|id| !self.topics.answered.contains(id));
+            let now = (committed.len(), self.topics.answered.len());
+            quiet = if progress.replace(now).is_none_or(|before| before == now) {
+                quiet + 1
+            } else {
+                0
+            };
+            committed.retain(|id| *id >= outage.first_input && !self.topics.answered.contains(id));
             if committed.len() >= enough {
                 // The check's own reading may lag.
                 self.topics.read_to_end().await?;
@@ -131,7 +135,7 @@ impl Session<'_> {
                     break;
                 }
             }
-            if nudged.elapsed() >= INPUT_INTERVAL {
+            if nudged.elapsed() >= INPUT_INTERVAL && began.elapsed() < time {
                 self.nudge().await?;
                 nudged = Instant::now();
             }

@@ -88,6 +88,8 @@ pub struct Session<'a> {
     pub trial_since: Option<u64>,
     /// Set if several instances run.
     pub shared_group: Option<SharedGroup>,
+    /// The instance of each member of that group, as far as it is known.
+    pub members: BTreeMap<String, usize>,
     /// The run with faults, while the baseline is taken.
     first_run: Option<History>,
     /// Exits since the last new output.
@@ -129,6 +131,7 @@ impl<'a> Session<'a> {
             startup: None,
             trial_since: None,
             shared_group: None,
+            members: BTreeMap::new(),
             first_run: None,
             exits: 0,
             abandoned: None,
@@ -169,8 +172,8 @@ impl<'a> Session<'a> {
     pub fn into_history(mut self, error: Option<String>) -> History {
         self.end_baseline();
         let mut history = self.topics.history;
-        if error.is_some() || self.args.baseline && history.baseline.is_none() {
-            // Some outputs may be unread, or nobody knows which inputs should have an output.
+        if self.args.baseline && history.baseline.is_none() {
+            // Without the baseline, nobody knows which inputs should have an output.
             history.due = 0..0;
         }
         history.error = error;
@@ -294,10 +297,10 @@ impl<'a> Session<'a> {
             }
             if !advanced.is_disjoint(&behind) {
                 progressed = Instant::now();
-            } else if progressed.elapsed() >= self.args.idle_timeout {
+            } else if progressed.elapsed() >= self.idle_max() {
                 let partitions = behind.iter().map(|number| format!("{}-{number}", self.args.input));
                 let partitions = partitions.collect::<Vec<_>>().join(", ");
-                let time = units::exact_duration(self.args.idle_timeout);
+                let time = units::exact_duration(self.idle_max());
                 return Err(Stop::Stall(format!(
                     "no input of {partitions} got an output for {time} (see --idle-timeout)"
                 )));
@@ -397,7 +400,7 @@ impl<'a> Session<'a> {
     }
 
     /// Hands a dead instance's partitions to the other instances, or to a new one, without waiting for its session to
-    /// expire. The cluster cannot tell which members have died, so the survivors must rejoin too.
+    /// expire.
     pub async fn restart(&mut self) -> Result<(), Stop> {
         let now_ms = self.topics.now_ms();
         self.topics.history.restarts_ms.push(now_ms);
@@ -453,9 +456,15 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
+    /// Removes the program's members from their groups, except the known members of running instances.
     pub async fn evict(&mut self) -> anyhow::Result<()> {
+        let running = self.program.running();
+        self.members.retain(|_, instance| running.contains(instance));
         for group in self.find_groups().await? {
-            let evicted = self.control.evict(&group).await;
+            let evicted = self
+                .control
+                .evict_except(&group, self.members.keys().cloned().collect())
+                .await;
             evicted.with_context(|| format!("removing the dead program from group {group}"))?;
         }
         Ok(())

@@ -263,6 +263,10 @@ impl<'a> Topics<'a> {
         Ok(())
     }
 
+    pub fn has_trace(&self) -> bool {
+        self.tracing.is_some()
+    }
+
     pub async fn stop_trace(&mut self) -> anyhow::Result<()> {
         if let Some(control) = self.tracing.take() {
             control.stop_trace().await.context("stopping the trace")?;
@@ -354,7 +358,13 @@ impl<'a> Topics<'a> {
     async fn group_offsets(&self, group: &str) -> Option<Positions> {
         let group = self.describe_group(group).await.ok()?;
         // The lookup waits while a transaction has pending offsets, and during an outage that transaction cannot end.
-        let lookup = tokio::time::timeout(OFFSETS_TIMEOUT, positions(&self.client, &group));
+        let may_be_pending = !self.has_trace() || self.history.trace.iter().any(|entry| entry.api == "TxnOffsetCommit");
+        let time = if may_be_pending {
+            OFFSETS_TIMEOUT
+        } else {
+            OFFSETS_TIMEOUT * 20
+        };
+        let lookup = tokio::time::timeout(time, positions(&self.client, &group));
         lookup.await.map_or_else(|_| Some(Positions::default()), Result::ok)
     }
 }

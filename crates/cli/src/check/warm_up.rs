@@ -58,12 +58,15 @@ impl Session<'_> {
 
     /// Returns once the program has answered on every partition.
     async fn start_program(&mut self) -> Result<(), Stop> {
-        // These harmless faults show whether the program fetches.
-        let probe = AnyFault::delay(Duration::from_millis(1));
-        self.control
-            .inject_any(probe.clone().api("Fetch").topic(&self.args.input))
-            .await?;
-        self.control.inject_any(probe.api("ShareFetch")).await?;
+        // These harmless faults show which requests the program sends. The oldest matching fault fires first.
+        let probe = |api| AnyFault::delay(Duration::from_millis(1)).api(api);
+        let for_input = ["Fetch", "Metadata"].map(|api| probe(api).topic(&self.args.input));
+        for probe in for_input
+            .into_iter()
+            .chain(["ShareFetch", "Metadata", "FindCoordinator"].map(probe))
+        {
+            self.control.inject_any(probe).await?;
+        }
         self.note(None, "started the program".to_owned());
         self.program.start(1)?;
         self.startup = Some(Startup {
@@ -102,8 +105,10 @@ impl Session<'_> {
         };
         let patience = self.args.idle_timeout / MISFIT_DIVISOR;
         match self.inspect().await?.filter(|misfit| misfit.is_evident) {
-            Some(misfit) if startup.plausible_at.elapsed() >= patience => {
-                return Err(Stop::Unsupported(misfit.message));
+            Some(Misfit { message, .. }) if startup.plausible_at.elapsed() >= patience => {
+                return Err(Stop::Unsupported(format!(
+                    "{message} If the program is only slow, raise --idle-timeout."
+                )));
             }
             Some(_) => {}
             None => startup.plausible_at = Instant::now(),
@@ -116,12 +121,20 @@ impl Session<'_> {
     async fn inspect(&mut self) -> Result<Option<Misfit>, Stop> {
         let groups = self.describe_groups().await?;
         let members = groups.iter().flat_map(|group| &group.members);
+        let probes = self.control.any_faults().await?;
+        let has_sent = |api, topic| {
+            let mut fired = probes.iter().filter(|probe| probe.fired > 0);
+            fired.any(|probe| probe.fault.api.as_deref() == Some(api) && probe.fault.topic.as_ref() == topic)
+        };
+        let input = Some(&self.args.input);
+        let has_not_joined = groups.is_empty() && has_sent("FindCoordinator", None);
         let reading = Reading {
             subscriptions: members
                 .flat_map(|member| &member.topics)
                 .map(ToString::to_string)
                 .collect(),
-            has_fetched_input: self.control.any_faults().await?.iter().any(|probe| probe.fired > 0),
+            has_fetched_input: has_sent("Fetch", input) || has_sent("ShareFetch", None),
+            awaits_other_topic: has_not_joined && has_sent("Metadata", None) && !has_sent("Metadata", input),
             is_filter: self.args.baseline,
         };
         self.topics.read_trace().await?;

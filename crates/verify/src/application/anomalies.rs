@@ -14,16 +14,14 @@ pub(super) struct Anomaly {
 
 pub(super) fn anomalies(evidence: &Evidence<'_>, expectation: Expectation) -> Vec<Anomaly> {
     let history = evidence.history;
+    let needs_late_commits = expectation.guarantee != Guarantee::AtMostOnce && history.intermediate_topic().is_none();
     let mut anomalies = lost(evidence);
     for (input, outputs) in evidence.outputs.iter().enumerate() {
         let mut note = |kind, at_ms: Option<u64>| anomalies.extend(at_ms.map(|at_ms| Anomaly { kind, input, at_ms }));
         note(Kind::Repeated, surplus(evidence, input).map(|output| output.at_ms));
         if history.aborted.contains(&input) {
             note(Kind::Aborted, outputs.first().map(|output| output.at_ms));
-        } else if expectation.guarantee != Guarantee::AtMostOnce
-            && history.due.contains(&input)
-            && evidence.is_finished_at(input, u64::MAX)
-        {
+        } else if needs_late_commits && history.due.contains(&input) && evidence.is_finished_at(input, u64::MAX) {
             let early = evidence.commits[input].filter(|commit| !evidence.is_finished_at(input, commit.moment));
             note(Kind::EarlyCommit, early.map(|commit| commit.at_ms));
         }
@@ -39,7 +37,9 @@ fn lost(evidence: &Evidence<'_>) -> Vec<Anomaly> {
     let mut passed_at = BTreeMap::<i32, u64>::new();
     let mut lost = Vec::new();
     for (id, input) in history.inputs.iter().enumerate().rev() {
-        if history.due.contains(&id) && !history.aborted.contains(&id) && !evidence.is_finished_at(id, u64::MAX) {
+        // An unfinished check has not waited for the inputs that the program is still working on.
+        let is_due = history.due.contains(&id) && (history.error.is_none() || evidence.commits[id].is_some());
+        if is_due && !history.aborted.contains(&id) && !evidence.is_finished_at(id, u64::MAX) {
             let passed = passed_at.get(&input.partition).copied();
             lost.push(Anomaly {
                 kind: Kind::Lost,

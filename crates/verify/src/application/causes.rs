@@ -200,12 +200,12 @@ fn of_repeat(evidence: &Evidence<'_>, input: usize, guarantee: Guarantee) -> Opt
     if repeat.destination == Destination::Sink {
         return Some(REPEATED_ROW);
     }
-    let commit = evidence.commits[input]?;
+    let commit = evidence.commits[input];
     let write = evidence.request(evidence.outputs[input].first()?)?;
-    let is_commit_later = evidence.is_finished_at(input, commit.moment - 1);
+    let is_commit_later = commit.is_none_or(|commit| evidence.is_finished_at(input, commit.moment - 1));
     if guarantee == Guarantee::AtMostOnce {
         is_commit_later.then_some(LATE_COMMIT)
-    } else if write.transactional_id.is_none() || !commit.is_transactional {
+    } else if write.transactional_id.is_none() || commit.is_some_and(|commit| !commit.is_transactional) {
         Some(NO_TRANSACTION)
     } else {
         is_commit_later.then_some(MISSING_OFFSETS)

@@ -110,6 +110,12 @@ impl History {
         counts
     }
 
+    /// A topic that the program writes and consumes, such as a repartition or retry topic. An input is safe there.
+    pub(super) fn intermediate_topic(&self) -> Option<&str> {
+        let mut written = self.other_topics().into_keys();
+        written.find(|topic| self.trace.iter().any(|entry| entry.committed(topic).next().is_some()))
+    }
+
     /// A transactional id that a producer took after `moment`, although another producer had taken it before.
     pub fn contested_transactional_id(&self, moment: u64) -> Option<&str> {
         let mut taken = BTreeSet::new();

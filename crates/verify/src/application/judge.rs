@@ -128,6 +128,11 @@ fn untested(history: &History) -> Vec<String> {
     };
     faults
         .chain(history.limits.clone())
+        .chain(
+            history
+                .intermediate_topic()
+                .map(|topic| format!("early commits (the inputs pass through {topic})")),
+        )
         .chain([always.to_owned()])
         .collect()
 }

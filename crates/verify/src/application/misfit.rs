@@ -12,6 +12,8 @@ const STARTUP_RECORDS_MAX: usize = 20;
 pub struct Reading {
     pub has_fetched_input: bool,
     pub subscriptions: BTreeSet<String>,
+    /// Some consumers join no group while their topic is missing, and only ask for its metadata.
+    pub awaits_other_topic: bool,
     /// A filter may rightly commit many inputs before its first output.
     pub is_filter: bool,
 }
@@ -51,6 +53,11 @@ fn without_inputs(history: &History, reading: &Reading) -> Misfit {
         let rest = "The check cannot judge a pure producer, because it must send the inputs itself.";
         (
             format!("The program writes records, but has not read {input}. {rest}"),
+            true,
+        )
+    } else if reading.awaits_other_topic {
+        (
+            format!("The program asks for other topics, but not for {input}, which --input names."),
             true,
         )
     } else {

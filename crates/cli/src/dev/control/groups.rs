@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_client::admin::{GroupDescription, GroupMember, GroupState, GroupType};
 use klamm_client::{Client, ErrorCode, IsolationLevel, Offset, TopicPartition};
-use klamm_control::{Code, Group, Members, Problem, WaitForGroup};
+use klamm_control::{Code, Evict, Group, Members, Problem, WaitForGroup};
 use klamm_wire::leave_group_request::MemberIdentity;
 use klamm_wire::{
     ConsumerGroupHeartbeatRequest, LeaveGroupRequest, ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest,
@@ -90,11 +90,14 @@ impl Dev {
         }
     }
 
-    pub(super) async fn evict(&self, wanted: &Group, wait: &Wait) -> Result<Members, Problem> {
+    pub(super) async fn evict(&self, wanted: &Evict, wait: &Wait) -> Result<Members, Problem> {
         let (client, id) = (self.client(wait).await?, &wanted.group);
-        let Some(group) = describe(&client, id).await? else {
+        let Some(mut group) = describe(&client, id).await? else {
             return Ok(Members { members: 0 });
         };
+        group
+            .members
+            .retain(|member| !wanted.except.contains(&member.member_id));
         for member in &group.members {
             self.note(&format!("evict member {} from group {id}", member.member_id));
             while let Err(error) = self.leave(&client, &group, member).await {

@@ -16,6 +16,7 @@ fn traced(outputs: &[usize], script: &str) -> History {
             "write" => ("Produce", "out"),
             "divert" => ("Produce", "refused"),
             "commit" => ("OffsetCommit", "in"),
+            "consume-diverted" => ("OffsetCommit", "refused"),
             "accept" => ("ShareAcknowledge", "in"),
             _ => ("EndTxn", ""),
         };
@@ -61,13 +62,15 @@ fn causes(history: &History) -> String {
 
 #[test]
 fn a_commit_is_early_only_if_it_took_effect_before_its_output() {
-    let cases: [(&str, &[usize]); 14] = [
+    let cases: [(&str, &[usize]); 16] = [
         ("write 0..6, commit 0..6", &[]),
         ("write 0..4, commit 0..5, write 4..6", &[4]),
         ("write 0..6, commit 0..6, write 0..6", &[]),
         ("commit 0..6 refused, write 0..6", &[]),
         ("commit 0..-1, write 0..6", &[]),
         ("commit 0..6", &[]),
+        ("divert 0..1, commit 0..1, write 0..6", &[0]),
+        ("divert 0..1, commit 0..1, write 0..6, consume-diverted 0..1", &[]),
         ("commit 0..6 other-group, write 0..6, commit 0..6", &[]),
         ("write 5..6, accept 5..6, accept 2..3, write 0..5", &[2]),
         ("commit 0..6 tx, write 0..6 tx, end", &[]),
@@ -163,6 +166,11 @@ fn a_program_that_may_only_be_slow_is_no_evident_misfit() {
     let mut reading = Reading::default();
     let is_evident = |script, reading: &Reading| misfit(&traced(&[], script), reading).unwrap().is_evident;
     assert!(!is_evident("divert 0..3", &reading) && is_evident("divert 0..30", &reading));
+    reading.subscriptions.insert("other".to_owned());
+    assert_eq!(
+        misfit(&history(&[]), &reading).unwrap().message,
+        "The program subscribes to other, but --input is in."
+    );
     reading.has_fetched_input = true;
     let diverting = "commit 0..2, divert 0..4, commit 0..6";
     assert!(!is_evident("commit 0..2, commit 0..2", &reading) && is_evident(diverting, &reading));
