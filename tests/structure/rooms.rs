@@ -49,6 +49,7 @@ const ROOMS: &[&str] = &[
     "partitions/state/replies",
     "partitions/state/roles",
     "partitions/state/scrubbing",
+    "partitions/state/share_holdings",
     "partitions/state/share_call",
     "partitions/state/shares",
     "partitions/state/slow_log",
