@@ -1,4 +1,4 @@
-"""A thread pool. With `ordered` it commits up to the oldest unfinished record; otherwise each worker commits its own."""
+"""A thread pool. With `ordered` it commits up to the oldest unfinished record; else each worker commits its own."""
 
 import contextlib
 import os

@@ -334,7 +334,7 @@ def test_a_secured_cluster_passes_its_client_properties_to_the_program():
         klamm = f"{os.environ['KLAMM']} -b {{bootstrap}} --command-config {{properties}}"
         pipeline = f"{klamm} consume orders --group copy | {klamm} produce invoices"
         flags = f"--in {cluster.folder} --id json:id --any-order --guarantee exactly-once --only lose-ack"
-        check("passed", flags, "sh", "-c", pipeline)
+        check("passed", f"{flags} --allow-early-commits", "sh", "-c", pipeline)
 
 
 def test_a_running_cluster_of_one_node_can_be_used_once_per_topic():
