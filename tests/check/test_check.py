@@ -89,7 +89,8 @@ def is_alive(pid_file):
 
 
 def test_quick_an_early_commit_loses_records():
-    report = check("failed", f"{SINGLE} --only kill-before-write,refuse-write", *example("commit_first"))
+    flags = f"{SINGLE} --settle 100ms --only kill-before-write,refuse-write"
+    report = check("failed", flags, *example("commit_first"))
     assert findings(report) >= {("early-commit", None), ("lost", "kill-before-write"), ("lost", "refuse-write")}
     assert "only after its write" in remedies(report) and "lose-write" in report["untested"][0]
 

@@ -111,5 +111,5 @@ test("check gives a verdict", async (t) => {
   assert.ok(report.passed, report.text);
   await assert.rejects(cluster.check(["true"], { ...options, guarantee: "perfect" }), { message: /guarantee/ });
   const sink = { input: "rows", sink: "echo none", sinkTimeoutMs: 30_000, deadLetter: ["a", "b"] };
-  await assert.rejects(cluster.check(["sleep", "60"], sink), { message: /not an id.*started the program/s });
+  await assert.rejects(cluster.check(["node", "copier.mjs"], sink), { message: /not an id.*started the program/s });
 });

@@ -232,7 +232,8 @@ def test_check_uses_a_running_cluster(klamm_cluster: klamm.Cluster) -> None:
     assert report.passed, report.text
     assert len(klamm_cluster.read("in")) == report.inputs
     assert (report.instances, report.early_commits, report.dead_letters) == (2, 0, 0)
+    idle = [sys.executable, "-c", "import signal; signal.pause()"]
     with pytest.raises(klamm.Error, match=r"(?s)not an id.*started the program"):
-        klamm_cluster.check(["sleep", "60"], input="rows", sink="echo none", sink_timeout=30, dead_letter=["c", "d"])
+        klamm_cluster.check(idle, input="rows", sink="echo none", sink_timeout=30, dead_letter=["c", "d"])
     with pytest.raises(klamm.Error, match="guarantee"):
         klamm_cluster.check(["true"], input="a", output="b", guarantee="perfect")  # type: ignore[arg-type]

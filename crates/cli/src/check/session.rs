@@ -431,6 +431,7 @@ impl<'a> Session<'a> {
 
     /// A successor with a new transactional id leaves the old transactions open, and they hide its outputs until they
     /// time out. They are aborted only once that id has appeared, because some programs resume a commit at their start.
+    /// Among several instances, the successor starts only after the others have caught up, so a short wait decides.
     async fn abort_abandoned(&mut self) -> anyhow::Result<()> {
         let Some(abandoned) = &self.abandoned else {
             return Ok(());

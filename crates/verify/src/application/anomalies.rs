@@ -55,7 +55,7 @@ fn lost(evidence: &Evidence<'_>) -> Vec<Anomaly> {
     lost
 }
 
-/// An input's first output too many. A dead letter takes the place of an output, so the two together are a repeat.
+/// An input's first surplus output. A dead letter takes the place of an output, so the two together are a repeat.
 pub(super) fn surplus<'a>(evidence: &Evidence<'a>, input: usize) -> Option<&'a Output> {
     let expected = evidence.history.expected(input).max(1);
     let outputs = evidence.outputs[input].iter().copied();

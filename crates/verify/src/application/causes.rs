@@ -172,7 +172,7 @@ fn of_loss(evidence: &Evidence<'_>, input: usize, fault: Option<Fault>) -> Optio
     }
 }
 
-/// Tells the ways apart in which a program commits an unfinished input.
+/// Distinguishes the ways in which a program commits an unfinished input.
 fn of_commit(evidence: &Evidence<'_>, input: usize, fault: Option<Fault>) -> Option<Mistake> {
     let commit = evidence.commits[input]?;
     let last = commit.last_input;
