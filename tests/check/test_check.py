@@ -89,7 +89,8 @@ def is_alive(pid_file):
 
 
 def test_quick_an_early_commit_loses_records():
-    report = check("failed", f"{SINGLE} --only kill-before-write,refuse-write", *example("commit_first"))
+    flags = f"{SINGLE} --settle 100ms --only kill-before-write,refuse-write"
+    report = check("failed", flags, *example("commit_first"))
     assert findings(report) >= {("early-commit", None), ("lost", "kill-before-write"), ("lost", "refuse-write")}
     assert "only after its write" in remedies(report) and "lose-write" in report["untested"][0]
 
@@ -334,7 +335,7 @@ def test_a_secured_cluster_passes_its_client_properties_to_the_program():
         klamm = f"{os.environ['KLAMM']} -b {{bootstrap}} --command-config {{properties}}"
         pipeline = f"{klamm} consume orders --group copy | {klamm} produce invoices"
         flags = f"--in {cluster.folder} --id json:id --any-order --guarantee exactly-once --only lose-ack"
-        check("passed", flags, "sh", "-c", pipeline)
+        check("passed", f"{flags} --allow-early-commits", "sh", "-c", pipeline)
 
 
 def test_a_running_cluster_of_one_node_can_be_used_once_per_topic():
