@@ -42,7 +42,7 @@ const ROOMS: &[&str] = &[
     "partitions/state/health",
     "partitions/state/inbox",
     "partitions/state/latencies",
-    "partitions/state/log_starts",
+    "partitions/state/unstored",
     "partitions/state/mailbox",
     "partitions/state/placement",
     "partitions/state/produce_trace",

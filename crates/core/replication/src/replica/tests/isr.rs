@@ -334,6 +334,7 @@ fn logs_are_compared_by_epochs() {
     producers.replay(&sequenced(0, 2).assigned(Offset(2), LeaderEpoch(2)), Timestamp(1));
     producers.replay(&sequenced(2, 1).assigned(Offset(29), LeaderEpoch(7)), Timestamp(1));
     let mut stage = Stage::open(crate::OpenedLog {
+        endorsements: Default::default(),
         local_start: klamm_types::LocalStartOffset(5),
         log_start: LogStartOffset(5),
         log_end: Offset(30),
