@@ -4,10 +4,10 @@ use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use super::Leader;
+use super::endorsing::Endorsing;
 use super::peer::{Acked, Receiving, Subscription};
 use super::tier::{bypasses_tier, restart_answer};
 use crate::effect::{self, Alarm, Effect, Lane};
-use crate::endorsements::Endorsements;
 use crate::event::{self, Acknowledge, PushFailure, Subscribe, SubscribeAnswer, SubscriptionNumber};
 use crate::log_state::LogState;
 use crate::producers::PRODUCERS_TOLD_MAX;
@@ -25,7 +25,6 @@ pub(crate) enum Subscribed {
 impl Leader {
     pub fn subscribe(&mut self, ctx: &mut Context<'_>, subscribe: Subscribe) -> Subscribed {
         let tiered_end = self.tiered_end(ctx.log);
-        let endorsements = &self.endorsing.endorsements;
         let (leader_epoch, follower) = (self.epoch, subscribe.follower);
         let refuse = |error| SubscribeAnswer::Refused { error, leader_epoch };
         let Some(peer) = self.peers.get_mut(&follower) else {
@@ -61,7 +60,7 @@ impl Leader {
             // The follower holds less than it acknowledged, so its acknowledgements no longer count.
             peer.acked = None;
         }
-        let answer = match compare(ctx.log, self.epoch, &subscribe, tiered_end, endorsements) {
+        let answer = match compare(ctx.log, self.epoch, &subscribe, tiered_end, &self.endorsing) {
             accepted @ SubscribeAnswer::Accepted { .. } => peer.check_recopy(ctx, &subscribe).unwrap_or(accepted),
             other => other,
         };
@@ -317,7 +316,7 @@ fn compare(
     leader_epoch: LeaderEpoch,
     subscribe: &Subscribe,
     tiered_end: Option<Offset>,
-    endorsements: &Endorsements,
+    endorsing: &Endorsing,
 ) -> SubscribeAnswer {
     let next = subscribe.next_offset;
     let out_of_range = || SubscribeAnswer::OutOfRange {
@@ -346,7 +345,7 @@ fn compare(
         log_start: log.log_start,
         recopy_offset: log.recopy_offset,
         open_transactions: (is_empty && next > Offset(0)).then(|| Box::new(log.producers.below(next, 0))),
-        endorsements: endorsements.since(log.high_watermark.into()).collect(),
+        endorsements: endorsing.endorsements.since(log.high_watermark.into()).collect(),
     };
     if is_empty {
         // An empty log has no records that could diverge, but it must not begin beyond the leader's log end.
