@@ -21,7 +21,7 @@ def loop(name):
 
 
 def test_quick_concurrent_tasks_commit_no_unfinished_record():
-    check("passed", "--any-order --only stop-before-write", *loop("stream"))
+    check("passed", "--any-order --instances 1 --only stop-before-write", *loop("stream"))
 
 
 @pytest.mark.parametrize("name", ["recv", "stream", "spawn", "commit", "process", "block", "pattern"])

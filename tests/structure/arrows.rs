@@ -79,7 +79,7 @@ const ALLOWED: &[(&str, &str)] = &[
         "os types security metadata broker kafka node client mirror backup registry console rest",
     ),
     ("klamm-allocator", ""),
-    ("klamm-verify", "client invariants record types"),
+    ("klamm-verify", "client control invariants record types"),
     ("klamm-beside-kafka", "types record wire"),
     (
         "klamm-testkit",

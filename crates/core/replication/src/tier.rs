@@ -55,6 +55,12 @@ impl Tier {
         self.end <= self.log_start.into()
     }
 
+    /// Whether the leader has yet to find its newest manifest. It accepts no writes until then: its log may be shorter than
+    /// the tier, which would then replace the new records.
+    pub fn awaits_adoption(&self) -> bool {
+        self.is_stale && !self.is_presumed
+    }
+
     /// Whether a leader's log start must move up to its local start, because the records between the tiered end and
     /// that offset were deleted on purpose. Any other gap is left to the operator: a new log start would delete the
     /// records in the bucket.

@@ -13,6 +13,7 @@ use crate::effect::{self, Effect, ProduceError, Produced};
 use crate::event::{Acks, Origin, Produce, RequestId, TransactionVersion};
 use crate::producers::Verdict;
 use crate::replica::Context;
+use crate::tier::Tier;
 
 impl Leader {
     pub fn on_produce(&mut self, ctx: &mut Context<'_>, produce: Produce) {
@@ -93,7 +94,7 @@ impl Leader {
         {
             return Err(refusal(ErrorCode::NotLeaderOrFollower, LogStartOffset(-1)));
         }
-        if produce.disk_full {
+        if produce.disk_full || self.view.tier.as_ref().is_some_and(Tier::awaits_adoption) {
             return Err(refusal(ErrorCode::KafkaStorageError, ctx.log.log_start));
         }
         if produce.acks == Acks::All && !self.has_min_isr() {

@@ -409,6 +409,25 @@ fn a_deletion_waits_for_the_pointer() {
 }
 
 #[test]
+fn a_leader_accepts_writes_only_after_it_has_adopted_its_tier() {
+    for (is_stale, is_presumed, accepts) in [(true, false, false), (true, true, true), (false, false, true)] {
+        let mut stage = tiered(tail(80, 120, &EPOCHS));
+        stage.view.tier = Some(Tier {
+            is_stale,
+            is_presumed,
+            ..tier(0, 100, 3)
+        });
+        stage.lead(5);
+        let effects = stage.produce(1, plain(1), crate::Acks::All);
+        let refusal = effects.iter().find_map(|effect| match effect {
+            Effect::CompleteProduce { result: Err(error), .. } => Some(error.code),
+            _ => None,
+        });
+        assert_eq!(refusal, (!accepts).then_some(ErrorCode::KafkaStorageError));
+    }
+}
+
+#[test]
 fn a_presumed_tier_keeps_the_log_start_but_holds_up_no_deletion() {
     let mut stage = tiered(tail(80, 120, &EPOCHS));
     stage.view.tier = Some(Tier {

@@ -210,6 +210,12 @@ fn complete_produce(ctx: &Context, hosted: &mut Hosted, request: RequestId, resu
                 told.message =
                     Some("the disk is full; retry until the partition has another leader or space is free".to_owned());
             }
+            if error.code == ErrorCode::KafkaStorageError
+                && hosted.replica.tier().is_some_and(|tier| tier.awaits_adoption())
+            {
+                told.message =
+                    Some("after a quorum recovery, the leader must first find its records in the bucket".to_owned());
+            }
             if error.code == ErrorCode::PolicyViolation {
                 told.message = ctx.shared.hosting.image.load().mirror_write_refusal(hosted.id.topic);
             }
