@@ -42,15 +42,18 @@ struct History {
 struct SourceRecord {
     digest: u64,
     is_compacted: bool,
+    is_orphan_marker: bool,
 }
 
 impl SameOffsets {
     /// The source commits a record.
     pub fn written(&mut self, offset: Offset, digest: u64) {
-        let is_compacted = false;
-        self.current
-            .records
-            .insert(offset, SourceRecord { digest, is_compacted });
+        let record = SourceRecord {
+            digest,
+            is_compacted: false,
+            is_orphan_marker: false,
+        };
+        self.current.records.insert(offset, record);
         self.current.end = Offset(offset.0 + 1);
     }
 
@@ -58,6 +61,13 @@ impl SameOffsets {
     pub fn compacted(&mut self, offset: Offset) {
         if let Some(record) = self.current.records.get_mut(&offset) {
             record.is_compacted = true;
+        }
+    }
+
+    /// The marker at this offset ends a transaction whose records the source had already deleted.
+    pub fn orphaned(&mut self, offset: Offset) {
+        if let Some(record) = self.current.records.get_mut(&offset) {
+            record.is_orphan_marker = true;
         }
     }
 
@@ -116,13 +126,20 @@ impl SameOffsets {
 
     /// I25: a promotion loses nothing. A failover makes no such promise.
     ///
-    /// Checks the sealed copy against the source's current log.
+    /// Checks the sealed copy against the source's current log. Only orphan markers may follow the copy, because they
+    /// commit or abort no record. The caller checks that the seal aborts no transaction of the copy.
     ///
     /// # Errors
     /// The source has other records, or more.
     pub fn promoted(&mut self) -> Result<(), Broken> {
         let (copied, source) = (self.copied_end, self.current.end);
-        if copied != source {
+        let records = &self.current.records;
+        let is_orphan = |offset: i64| {
+            records
+                .get(&Offset(offset))
+                .is_some_and(|record| record.is_orphan_marker)
+        };
+        if copied > source || !(copied.0..source.0).all(is_orphan) {
             let what = format!("the promoted copy ends at {copied}, and the source at {source}");
             return broken(Invariant::PromotionComplete, what);
         }

@@ -274,6 +274,19 @@ fn a_mirror_lacks_only_compacted_records_a_deleted_prefix_and_reported_skips() {
 }
 
 #[test]
+fn a_promotion_leaves_only_orphan_markers_behind() {
+    let mut mirror = mirror_source();
+    mirror.deleted(Offset(4));
+    mirror.written(Offset(4), 4);
+    mirror.orphaned(Offset(4));
+    assert_eq!(which(mirror.promoted()), Invariant::PromotionComplete);
+    assert_eq!(mirror.copied(&[], Offset(4)), Ok(()));
+    assert_eq!(mirror.promoted(), Ok(()));
+    mirror.written(Offset(5), 5);
+    assert_eq!(which(mirror.promoted()), Invariant::PromotionComplete);
+}
+
+#[test]
 fn a_mirror_follows_one_history_of_its_source() {
     let mut mirror = mirror_source();
     mirror.truncated(Offset(0));

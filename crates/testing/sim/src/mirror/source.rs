@@ -127,8 +127,14 @@ impl SourceLog {
     }
 
     pub fn end_transactions(&mut self, now: Timestamp, rng: &mut Rng) {
+        // The last stable offset of an empty log hides the open transactions, so a promotion may precede their markers.
+        let was_empty = self.start == self.end;
         while let Some((&id, _)) = self.open.first_key_value() {
+            let marker = self.end;
             self.end_transaction(id, now, rng);
+            if was_empty {
+                self.history.orphaned(marker);
+            }
         }
     }
 
