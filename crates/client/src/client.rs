@@ -26,8 +26,9 @@ use crate::statistics::ClientStatistics;
 
 /// A client of one cluster. Cheap to clone: all clones share their connections and the cluster metadata.
 ///
-/// Background tasks run on the caller's tokio runtime, which needs its I/O and time drivers. Without a runtime, they run on
-/// threads of the library. Connections close when the last clone, producer and consumer are dropped.
+/// Background tasks run on the caller's tokio runtime, which needs its I/O and time drivers, and must keep running while
+/// the client is in use. Without a runtime, they run on threads of the library.
+/// Connections close when the last clone, producer and consumer are dropped.
 ///
 /// ```
 /// use klamm_client::Client;

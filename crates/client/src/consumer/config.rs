@@ -40,7 +40,7 @@ pub enum OffsetReset {
     Earliest,
     /// Continue at the end of the log and skip the records before it; after a truncation, continue at the first offset
     /// that changed. With auto-commit, the consumer commits that end before it returns a record, so a restart skips
-    /// nothing more.
+    /// nothing more. A partition that is added to a topic has no offset either, so its first records may be skipped.
     Latest,
 }
 

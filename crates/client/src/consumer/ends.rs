@@ -53,6 +53,7 @@ impl Consumer {
 
     /// Whether the position of each of these partitions has reached the given offset. Partitions that are not assigned to
     /// this consumer are ignored, except while a subscriber waits for its assignment: at its start, and in a rebalance.
+    /// In an incremental rebalance, a new member may finish before it gets partitions. Their owners then read them.
     pub fn has_reached(&self, ends: &BTreeMap<TopicPartition, Offset>) -> bool {
         let may_get_more = self.group.as_ref().is_some_and(Group::awaits_assignment);
         let core = self.shared.core();

@@ -48,7 +48,7 @@ pub struct OffsetTracker {
 
 impl OffsetTracker {
     /// Marks this record as done. The call has no effect if the record is already done, if the consumer has given up its
-    /// partition, or if the consumer is closed.
+    /// partition, or if the consumer is closed. The program may change or take the key, value and headers, but no other field.
     pub fn mark_done(&self, record: &ConsumerRecord) {
         let Some(shared) = self.shared.upgrade() else { return };
         let mut core = shared.core();

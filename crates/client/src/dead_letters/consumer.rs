@@ -14,7 +14,7 @@ use klamm_types::ErrorCode;
 use super::core::Core;
 use super::error::{ProcessError, RetrySetupError};
 use super::retry::{Failure, RetryConfig};
-use super::work::{Fatal, Shared, Work, carry_out};
+use super::work::{Fatal, LOST, Shared, Work, carry_out};
 use crate::admin::{AdminError, NewTopic};
 use crate::client::Client;
 use crate::consumer::{
@@ -49,7 +49,8 @@ const TOPIC_MESSAGE_BYTES: &str = "67108864";
 /// * **A dead-letter topic that can't be written stops the partition.** The consumer logs an error and keeps trying;
 ///   the other partitions go on.
 /// * **Long work is allowed.** The consumer polls all the time, so it stays in its group however long a record takes,
-///   as long as the function awaits and does not block the thread.
+///   as long as the function awaits. A call that blocks its thread holds up the other partitions, cannot be cancelled,
+///   and must end well within `max_poll_interval`.
 /// * **A rebalance waits for the calls in progress**, until shortly before `max_poll_interval` ends. It then cancels them,
 ///   so that a partition never has two calls at once. If the group has removed this member, for example after a network
 ///   outage, the calls are cancelled as soon as the member learns that. Cancelling drops a call's future, and does not stop
@@ -167,11 +168,10 @@ impl RetryingConsumer {
         let client = builder.client.clone();
         let wait_max = handover_wait(&builder.group);
         let (mut consumer, tracker) = builder.build_tracked();
-        let shared = Arc::new(Shared::new(core, tracker));
+        let shared = Arc::new(Shared::new(core, &consumer, tracker));
         consumer.on_rebalance(Handover {
             shared: Arc::clone(&shared),
             wait_max,
-            has_lost: consumer.loss_probe(),
         });
         consumer.subscribe(topics)?;
         Ok(RetryingConsumer {
@@ -275,7 +275,6 @@ fn handover_wait(group: &GroupConfig) -> Duration {
 struct Handover {
     shared: Arc<Shared>,
     wait_max: Duration,
-    has_lost: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl RebalanceListener for Handover {
@@ -287,8 +286,8 @@ impl RebalanceListener for Handover {
         let keys: Vec<TopicPartition> = revoked.partitions().cloned().collect();
         self.shared.state().core.leave(&keys);
         let finishing = async {
-            while self.shared.state().core.is_acting(&keys) && !(self.has_lost)() {
-                let _ = timeout(POLL_WAIT, self.shared.ended.notified()).await;
+            while self.shared.state().core.is_acting(&keys) {
+                self.shared.ended.notified().await;
             }
         };
         let _ = timeout(self.wait_max, finishing).await;
@@ -296,6 +295,6 @@ impl RebalanceListener for Handover {
     }
 
     async fn lost(&mut self, partitions: &[TopicPartition]) {
-        self.shared.release(partitions, "the consumer has lost the partition");
+        self.shared.release(partitions, LOST);
     }
 }

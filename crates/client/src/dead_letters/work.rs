@@ -4,10 +4,12 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::future::{AbortHandle, Abortable, abortable};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use klamm_types::Moment;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -16,13 +18,20 @@ use super::error::ProcessError;
 use super::headers::DeadLetter;
 use super::retry::{Failure, RetryConfig};
 use crate::client::Client;
-use crate::consumer::{ConsumerRecord, OffsetTracker, TopicPartition};
+use crate::consumer::{Consumer, ConsumerRecord, OffsetTracker, TopicPartition};
 use crate::producer::{ProduceError, Producer, SendError};
+
+/// A function that blocks or never waits must not keep `run` from polling, or from seeing its stop signal.
+const YIELD_INTERVAL: Duration = Duration::from_millis(10);
+/// How often waiting calls are checked for lost partitions.
+const LOSS_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const LOST: &str = "the consumer has lost the partition";
 
 /// Shared by `run` and the rebalance listener.
 pub(super) struct Shared {
     state: Mutex<State>,
     tracker: OffsetTracker,
+    has_lost: Box<dyn Fn() -> bool + Send + Sync>,
     /// Some work has ended.
     pub ended: Notify,
 }
@@ -34,13 +43,14 @@ pub(super) struct State {
 }
 
 impl Shared {
-    pub fn new(core: Core, tracker: OffsetTracker) -> Shared {
+    pub fn new(core: Core, consumer: &Consumer, tracker: OffsetTracker) -> Shared {
         Shared {
             state: Mutex::new(State {
                 core,
                 aborts: BTreeMap::new(),
             }),
             tracker,
+            has_lost: consumer.loss_probe(),
             ended: Notify::new(),
         }
     }
@@ -62,6 +72,11 @@ impl Shared {
         }
         state.core.release(partitions);
         self.ended.notify_one();
+    }
+
+    fn release_all(&self, reason: &str) {
+        let partitions = self.state().core.partitions();
+        self.release(&partitions, reason);
     }
 }
 
@@ -145,6 +160,7 @@ pub(super) struct Work<'c, C, A> {
     carry_out: C,
     running: FuturesUnordered<Abortable<A>>,
     fatal: Option<Fatal>,
+    yielded_at: Moment,
 }
 
 impl<'c, C: Fn(Action) -> A, A: Future<Output = Done>> Work<'c, C, A> {
@@ -155,6 +171,7 @@ impl<'c, C: Fn(Action) -> A, A: Future<Output = Done>> Work<'c, C, A> {
             carry_out,
             running: FuturesUnordered::new(),
             fatal: None,
+            yielded_at: client.now(),
         }
     }
 
@@ -175,13 +192,25 @@ impl<'c, C: Fn(Action) -> A, A: Future<Output = Done>> Work<'c, C, A> {
 
     /// Works until one action has ended or a pause is over. Loses nothing if it is cancelled.
     async fn go_on(&mut self) {
-        // A function that never waits must not keep the consumer's other tasks off this thread.
-        tokio::task::coop::consume_budget().await;
-        let wake_at = self.shared.state().core.wake_at();
         let client = self.client;
+        if client.now().since(self.yielded_at) >= YIELD_INTERVAL {
+            tokio::task::yield_now().await;
+            self.yielded_at = client.now();
+        }
+        // The listener hears of a loss only in a poll, and not while a rebalance or the stop waits for the calls.
+        if (self.shared.has_lost)() {
+            self.shared.release_all(LOST);
+        }
+        let check_at = client.now() + LOSS_INTERVAL;
+        let wake_at = self
+            .shared
+            .state()
+            .core
+            .wake_at()
+            .map_or(check_at, |at| at.min(check_at));
         tokio::select! {
             Some(ended) = self.running.next() => ended.into_iter().for_each(|done| self.note(done)),
-            () = client.sleep_until(wake_at) => self.begin(|core| core.wake(client.now())),
+            () = client.sleep_until(Some(wake_at)) => self.begin(|core| core.wake(client.now())),
         }
     }
 
@@ -211,6 +240,7 @@ impl<'c, C: Fn(Action) -> A, A: Future<Output = Done>> Work<'c, C, A> {
         let mut other = pin!(other);
         while self.fatal.is_none() {
             tokio::select! {
+                biased;
                 outcome = &mut other => return Some(outcome),
                 () = self.go_on() => {}
             }
@@ -220,8 +250,7 @@ impl<'c, C: Fn(Action) -> A, A: Future<Output = Done>> Work<'c, C, A> {
 
     /// Cancels the remaining actions, and returns the first fatal failure.
     pub fn end(self) -> Option<Fatal> {
-        let partitions = self.shared.state().core.partitions();
-        self.shared.release(&partitions, "the consumer is stopping");
+        self.shared.release_all("the consumer is stopping");
         self.fatal
     }
 }

@@ -120,6 +120,21 @@ async fn a_panic_repeats_no_finished_record() {
     assert_eq!(messages.collect::<Vec<_>>(), ["no such customer"]);
 }
 
+#[tokio::test]
+async fn a_function_that_blocks_does_not_hide_the_stop_signal() {
+    let scene = filled("blocking-call", 1, 300).await;
+    let stop = Notify::new();
+    let processing =
+        builder(&scene.client, &scene.group).process([scene.topic.as_str()], stop.notified(), async |_| {
+            stop.notify_one();
+            std::thread::sleep(Duration::from_millis(50));
+            Ok(())
+        });
+    processing.await.unwrap();
+    let calls = committed(&scene).await[0];
+    assert!((1..10).contains(&calls), "{calls} calls");
+}
+
 /// The calls of all members for each of two partitions, as `begin 0`, `end 0` and `cancel 0`.
 #[derive(Default)]
 struct Calls(watch::Sender<[Vec<String>; 2]>);

@@ -79,6 +79,11 @@ impl Core {
         offsets
     }
 
+    /// Undoes `take_resets` after a failed commit.
+    pub fn restore_resets(&mut self, partitions: Vec<TopicPartition>) {
+        self.resets.extend(partitions);
+    }
+
     /// Called with the records that `hand_out` has accepted.
     pub fn note_returned(&mut self, lease: &Lease, records: &[ConsumerRecord]) {
         if self.marking == Marking::Tracked {

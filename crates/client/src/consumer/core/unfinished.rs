@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_types::{LeaderEpoch, Moment, Offset};
+use klamm_types::{LeaderEpoch, Moment, Offset, Timestamp};
 
 use super::partition::Position;
 use crate::consumer::record::{ConsumerRecord, TopicPartition};
@@ -17,8 +17,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 struct Listed {
-    /// The epoch tells a record from another that has taken its offset after a truncation.
-    records: BTreeMap<Offset, LeaderEpoch>,
+    /// The values tell a record from another that has taken its offset, after a truncation or in a recreated topic.
+    records: BTreeMap<Offset, (LeaderEpoch, Timestamp)>,
     oldest_at_check: Option<Offset>,
 }
 
@@ -36,13 +36,13 @@ impl Unfinished {
         let listed = self.partitions.entry(key.clone()).or_default();
         listed
             .records
-            .extend(records.iter().map(|record| (record.offset, record.leader_epoch)));
+            .extend(records.iter().map(|record| (record.offset, identity(record))));
         self.count += records.len();
     }
 
     pub fn finish(&mut self, record: &ConsumerRecord) {
         if let Some(listed) = self.partitions.get_mut(&record.topic_partition())
-            && listed.records.get(&record.offset) == Some(&record.leader_epoch)
+            && listed.records.get(&record.offset) == Some(&identity(record))
         {
             listed.records.remove(&record.offset);
             self.count -= 1;
@@ -73,7 +73,7 @@ impl Unfinished {
             .get(key)
             .and_then(|listed| listed.records.first_key_value())
         {
-            Some((&offset, &epoch)) if offset < position.offset => Position { offset, epoch },
+            Some((&offset, &(epoch, _))) if offset < position.offset => Position { offset, epoch },
             _ => position,
         }
     }
@@ -106,4 +106,8 @@ impl Unfinished {
     pub fn check_at(&self) -> Option<Moment> {
         (self.count > 0).then_some(self.check_at)
     }
+}
+
+fn identity(record: &ConsumerRecord) -> (LeaderEpoch, Timestamp) {
+    (record.leader_epoch, record.timestamp)
 }

@@ -1,10 +1,9 @@
-//! The consumer's public methods for committed offsets, and the commit that follows a reset.
+//! The consumer's public methods for committed offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
-use futures_util::FutureExt;
 use klamm_types::Offset;
 use tokio::sync::oneshot;
 
@@ -193,39 +192,16 @@ impl Consumer {
         let lost = self.group.as_ref().and_then(lost);
         self.shared.core().take_revoked().or(lost)
     }
-
-    /// Commits the positions that `offset_reset` has moved to the end. Is ready when records may be returned.
-    pub(in crate::consumer) fn poll_reset_commit(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        while let Some(group) = &mut self.group {
-            if let Some(commit) = &mut group.reset_commit {
-                if let Err(error) = ready!(commit.poll_unpin(context)) {
-                    tracing::warn!(
-                        error = klamm_types::chain(&error),
-                        "the starting offsets were not committed"
-                    );
-                }
-                group.reset_commit = None;
-            }
-            let mut offsets = self.shared.core().take_resets();
-            if offsets.is_empty() {
-                break;
-            }
-            group.retain_owned(&mut offsets);
-            self.shared.core().mark_committed(&offsets);
-            group.reset_commit = Some(group.commit(offsets));
-        }
-        Poll::Ready(())
-    }
 }
 
 impl Group {
-    fn commit(&self, offsets: BTreeMap<TopicPartition, CommittedOffset>) -> PendingCommit {
+    pub(super) fn commit(&self, offsets: BTreeMap<TopicPartition, CommittedOffset>) -> PendingCommit {
         let state = Pending::Asked(self.link.ask(|waiter| Event::Commit { waiter, offsets }));
         PendingCommit { state }
     }
 
     /// A subscriber commits only the partitions that its group has assigned to it.
-    fn retain_owned(&self, offsets: &mut BTreeMap<TopicPartition, CommittedOffset>) {
+    pub(super) fn retain_owned(&self, offsets: &mut BTreeMap<TopicPartition, CommittedOffset>) {
         self.link.look(|core| {
             if core.is_subscribed() {
                 offsets.retain(|key, _| core.owned().contains(key));

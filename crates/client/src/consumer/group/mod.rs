@@ -12,6 +12,7 @@ mod link;
 mod listener;
 mod offset_requests;
 mod protocol;
+mod resets;
 mod turns;
 
 use std::collections::BTreeSet;
@@ -29,6 +30,7 @@ use tokio::time::{Instant, Sleep};
 use self::core::{CoreConfig, Settled, Subscription};
 use self::exchange::ExchangeConfig;
 use self::link::Link;
+use self::resets::ResetCommit;
 use self::turns::{Progress, SharedListener};
 use super::Consumer;
 use super::config::{GroupConfig, GroupProtocol};
@@ -65,8 +67,7 @@ pub(in crate::consumer) struct Group {
     progress: Option<Progress>,
     /// The response to the leave request, and the result of the last commit. A cancelled call leaves both to the next.
     farewell: Option<(oneshot::Receiver<Settled>, Result<(), CommitError>)>,
-    /// The commit of positions that `offset_reset` has chosen.
-    reset_commit: Option<PendingCommit>,
+    reset_commit: ResetCommit,
     assignments: u64,
     /// Wakes a waiting stream in time for `max_poll_interval`.
     reminder: Option<Pin<Box<Sleep>>>,
@@ -131,7 +132,7 @@ impl Group {
             listener: None,
             progress: None,
             farewell: None,
-            reset_commit: None,
+            reset_commit: ResetCommit::default(),
             assignments: 0,
             reminder: None,
             paused: BTreeSet::new(),
@@ -296,7 +297,10 @@ impl Consumer {
     /// Returns a function that tells whether this member has lost its partitions, even in the middle of a turn.
     pub(crate) fn loss_probe(&self) -> Box<dyn Fn() -> bool + Send + Sync> {
         let link = self.group.as_ref().map(|group| Arc::clone(&group.link));
-        Box::new(move || link.as_ref().is_some_and(|link| link.look(|core| core.has_lost())))
+        Box::new(move || {
+            link.as_ref()
+                .is_some_and(|link| link.look(|core| core.lost_partition().is_some()))
+        })
     }
 
     /// Leaves the group and stops reading its partitions. Calls the listener, commits if auto commit is on, and tells

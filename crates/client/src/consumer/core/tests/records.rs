@@ -272,6 +272,9 @@ fn unfinished_records_hold_up_commits_until_they_are_done_or_read_again() {
     let mut truncated = records[2].clone();
     truncated.leader_epoch = LeaderEpoch(4);
     core.unfinished.finish(&truncated);
+    let mut of_deleted_topic = records[2].clone();
+    of_deleted_topic.timestamp = Timestamp(0);
+    core.unfinished.finish(&of_deleted_topic);
     core.seek(&tp(0), Start::Offset(Offset(50)));
     assert_eq!((offsets(&core), core.unfinished.count()), (vec![7, 0], 5));
     let checks = [0, 59, 60].map(|seconds| core.unfinished.take_overdue(NOW + Duration::from_secs(seconds)));
