@@ -48,7 +48,9 @@ impl Storage {
 
     pub fn simulated(disk: &Arc<SimDisk>) -> Storage {
         let path = PathBuf::from("/data");
-        disk.create_dir(&path).unwrap();
+        if let Err(error) = disk.create_dir(&path) {
+            assert_eq!(error.kind(), std::io::ErrorKind::AlreadyExists);
+        }
         disk.sync_dir(Path::new("/")).unwrap();
         Storage {
             disk: Arc::<SimDisk>::clone(disk),
