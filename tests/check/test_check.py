@@ -204,6 +204,8 @@ def test_wrong_designs_get_their_own_remedy(line, flags, remedy):
 def test_a_dead_letter_answers_its_input():
     flags = "--only refuse-write,refuse-all-writes"
     assert check("passed", f"{flags} --dead-letter refused", *flawed("dead-letter"))["dead_letters"] > 0
+    report = check("failed", f"{flags} --dead-letter refused", *flawed("dead-letter ignore-errors"))
+    assert ("lost", "refuse-all-writes") in findings(report) and "result of every write" in remedies(report)
     report = check("failed", flags, *flawed("dead-letter"))
     assert "add --dead-letter refused" in report["summary"] and report["causes"] == []
 

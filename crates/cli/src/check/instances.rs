@@ -36,7 +36,7 @@ impl Session<'_> {
         let obstacle = match groups.first() {
             _ if wanted == 1 => "--instances is 1",
             _ if !self.topics.has_trace() => "this `klamm dev` is too old",
-            None => "the program reads its input without a group",
+            None => "the program reads its input without a group, or does not stay in its group",
             Some(group) if group.group_type.is_share() && self.args.expectation().order != Order::Any => {
                 "the members of a share group keep no order; add --any-order"
             }

@@ -80,7 +80,22 @@ impl Session<'_> {
 
     pub async fn refuse_all_writes(&mut self, step: &Step) -> Result<(), Stop> {
         let text = "refused all writes with an error that clients do not retry";
+        if self.args.dead_letter.is_empty() {
+            return self.refuse_writes(step, text, &[]).await;
+        }
+        let only_outputs = "refused all writes to the output topic with an error that clients do not retry";
+        self.refuse_writes(step, only_outputs, &[]).await?;
+        let both = "refused all writes, including dead letters";
+        self.refuse_writes(step, both, &self.args.dead_letter).await
+    }
+
+    async fn refuse_writes(&mut self, step: &Step, text: &str, other_topics: &[String]) -> Result<(), Stop> {
         let entry = self.began(step, text);
+        for topic in other_topics {
+            self.control
+                .inject_any(lasting("Produce", FINAL_ERROR).topic(topic))
+                .await?;
+        }
         let outage = self.begin_outage(lasting("Produce", FINAL_ERROR)).await?;
         self.await_early_commit(&outage, REFUSAL_TIME).await?;
         if !self.clear_faults().await? {

@@ -306,6 +306,10 @@ impl<'a> Session<'a> {
                 )));
             } else if nudged.elapsed() >= pause {
                 self.nudge().await?;
+                // A silent program may be waiting for a full batch.
+                if pause == NUDGE_MAX {
+                    self.topics.send(self.records()).await?;
+                }
                 self.abort_abandoned().await?;
                 (nudged, pause) = (Instant::now(), NUDGE_MAX.min(pause * 2));
             }

@@ -65,7 +65,7 @@ const NO_IDEMPOTENCE: Mistake = Mistake {
 };
 const NO_TRANSACTION: Mistake = Mistake {
     cause: "The program wrote outputs or committed offsets outside a transaction.",
-    remedy: "Send the offsets in the transaction of their outputs.",
+    remedy: "Write all outputs and dead letters in a transaction, and send their offsets in the same transaction.",
 };
 const MISSING_OFFSETS: Mistake = Mistake {
     cause: "A transaction committed outputs without the offsets of their inputs.",

@@ -122,7 +122,8 @@ fn untested(history: &History) -> Vec<String> {
         .iter()
         .map(|(reason, faults)| format!("{} ({reason})", faults.join(", ")));
     let always = if history.route.has_sink {
-        "failures of the sink, the order of its rows, malformed inputs, and the contents of outputs"
+        "failures of the sink, a crash between two of its transactions, the order of its rows, malformed inputs, and \
+         the contents of outputs"
     } else {
         "malformed inputs, the contents of outputs, and effects outside the output topic (see --sink)"
     };
