@@ -62,10 +62,10 @@ def flawed(traits):
 def script(line):
     name, *arguments = line.split()
     python = sys.executable
-    if name == "asyncio_tasks":
+    if name == "asyncio_tasks.py":
         folder = subprocess.check_output([HERE / "../clients/environment", "aiokafka"], text=True)
         python = f"{folder.strip()}/bin/python"
-    return python, HERE / f"{name}.py", *arguments
+    return python, HERE / name, *arguments
 
 
 def remedies(report):
@@ -97,7 +97,7 @@ def test_quick_an_early_commit_loses_records():
 
 def test_quick_a_late_commit_repeats_records():
     flags = f"{SINGLE} {SINK} --output invoices --guarantee exactly-once --only kill-before-commit"
-    report = check("failed", flags, *script("database both"))
+    report = check("failed", flags, *script("database.py both"))
     assert findings(report) == {("repeated", "kill-before-commit")}
 
 
@@ -161,7 +161,7 @@ def test_correct_variations_pass(traits, flags):
     check("passed", f"--outage 5s {flags}", *flawed(traits))
 
 
-@pytest.mark.parametrize("line", ["pool", "pool crc32", "pool same-partition", "asyncio_tasks"])
+@pytest.mark.parametrize("line", ["pool.py", "pool.py crc32", "pool.py same-partition", "asyncio_tasks.py"])
 def test_a_commit_past_an_unfinished_input_fails_without_a_loss(line):
     report = check("failed", "--any-order --only delay-write", *script(line))
     assert report["early_commits"] > 0 and report["lost"] == 0
@@ -171,11 +171,11 @@ def test_a_commit_past_an_unfinished_input_fails_without_a_loss(line):
 @pytest.mark.parametrize(
     ("line", "flags"),
     [
-        ("pool ordered", "--any-order"),
-        ("asyncio_tasks batches", "--any-order"),
-        ("database upsert", "SINK --guarantee exactly-once"),
-        ("database outbox", AIMED_KILLS),
-        ("database outbox", "--only lose-ack --allow-early-commits"),
+        ("pool.py ordered", "--any-order"),
+        ("asyncio_tasks.py batches", "--any-order"),
+        ("database.py upsert", "SINK --guarantee exactly-once"),
+        ("database.py outbox", AIMED_KILLS),
+        ("database.py outbox", "--only lose-ack --allow-early-commits"),
     ],
 )
 def test_correct_designs_pass(line, flags):
@@ -186,14 +186,18 @@ def test_correct_designs_pass(line, flags):
 @pytest.mark.parametrize(
     ("line", "flags", "remedy"),
     [
-        ("database commit-first", "SINK --only kill-before-write", "only after its write"),
-        ("database auto-commit", "SINK --only delay-write", "only after its write"),
-        ("database row-last", "SINK --output invoices --only delay-write", "only after its write"),
-        ("database append", "SINK --guarantee exactly-once --only kill-before-commit", "unique key"),
-        ("pool sink", "SINK --only delay-write", "oldest unfinished input"),
-        ("database deduplicate", AIMED_KILLS, "ids or offsets that it has seen"),
-        ("odd_program one-offset", "--guarantee exactly-once --only kill-before-commit --faults 3", "every partition"),
-        ("share_worker hasty", "--any-order --only delay-write", "only after its write"),
+        ("database.py commit-first", "SINK --only kill-before-write", "only after its write"),
+        ("database.py auto-commit", "SINK --only delay-write", "only after its write"),
+        ("database.py row-last", "SINK --output invoices --only delay-write", "only after its write"),
+        ("database.py append", "SINK --guarantee exactly-once --only kill-before-commit", "unique key"),
+        ("pool.py sink", "SINK --only delay-write", "oldest unfinished input"),
+        ("database.py deduplicate", AIMED_KILLS, "ids or offsets that it has seen"),
+        (
+            "odd_program.py one-offset",
+            "--guarantee exactly-once --only kill-before-commit --faults 3",
+            "every partition",
+        ),
+        ("share_worker.py hasty", "--any-order --only delay-write", "only after its write"),
     ],
 )
 def test_wrong_designs_get_their_own_remedy(line, flags, remedy):
@@ -213,12 +217,12 @@ def test_a_dead_letter_answers_its_input():
 @pytest.mark.parametrize(
     ("line", "reason"),
     [
-        ("odd_program none", "share the transactional.id odd"),
-        ("flawed static", "share the group.instance.id only"),
-        ("flawed lock", "instance 2 ended with exit status: 1"),
-        ("flawed standby", "no further instance joined"),
-        ("flawed own-group", "a group of its own"),
-        ("flawed assign", "without a group"),
+        ("odd_program.py none", "share the transactional.id odd"),
+        ("flawed.py static", "share the group.instance.id only"),
+        ("flawed.py lock", "instance 2 ended with exit status: 1"),
+        ("flawed.py standby", "no further instance joined"),
+        ("flawed.py own-group", "a group of its own"),
+        ("flawed.py assign", "without a group"),
     ],
 )
 def test_a_program_that_cannot_run_twice_runs_once(line, reason):
@@ -229,18 +233,18 @@ def test_a_program_that_cannot_run_twice_runs_once(line, reason):
 @pytest.mark.parametrize(
     ("line", "flags", "words"),
     [
-        ("flawed wrong-input", "", "asks for other topics, but not for orders"),
-        ("flawed refuse-all", "", "writes to refused, but --output is invoices"),
-        ("flawed refuse-all", "--dead-letter refused", "only dead letters"),
-        ("flawed static", "--instances 2", "cannot run as 2 instances"),
-        ("database upsert", "", "replace --output with --sink"),
-        ("database upsert", "--sink true", "lists no id"),
-        ("database upsert", "--sink no-such-command", "cannot run (exit status: 127)"),
-        ("database upsert", "--sink 'echo no table >&2; false' --sink-timeout 3s", "(exit status: 1): no table"),
-        ("database upsert", "--sink 'sleep 60' --sink-timeout 1s", "did not finish within 1 s"),
-        ("database upsert", "--sink 'echo 7 rows'", '"7 rows", which is not an id'),
-        ("database upsert", "--sink 'echo 7'", "must be empty at the start"),
-        ("database upsert", "--sink yes", "64 MiB or more"),
+        ("flawed.py wrong-input", "", "asks for other topics, but not for orders"),
+        ("flawed.py refuse-all", "", "writes to refused, but --output is invoices"),
+        ("flawed.py refuse-all", "--dead-letter refused", "only dead letters"),
+        ("flawed.py static", "--instances 2", "cannot run as 2 instances"),
+        ("database.py upsert", "", "replace --output with --sink"),
+        ("database.py upsert", "--sink true", "lists no id"),
+        ("database.py upsert", "--sink no-such-command", "cannot run (exit status: 127)"),
+        ("database.py upsert", "--sink 'echo no table >&2; false' --sink-timeout 3s", "(exit status: 1): no table"),
+        ("database.py upsert", "--sink 'sleep 60' --sink-timeout 1s", "did not finish within 1 s"),
+        ("database.py upsert", "--sink 'echo 7 rows'", '"7 rows", which is not an id'),
+        ("database.py upsert", "--sink 'echo 7'", "must be empty at the start"),
+        ("database.py upsert", "--sink yes", "64 MiB or more"),
     ],
 )
 def test_a_check_that_cannot_judge_says_why(line, flags, words):

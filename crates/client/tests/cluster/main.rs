@@ -4,6 +4,7 @@
 
 mod admin;
 mod consume;
+mod executor;
 mod lifetimes;
 mod produce;
 mod queue;

@@ -1,11 +1,9 @@
 //! The queue consumer: acknowledgements, limits, changing members, failing handlers, crashes and closing.
 
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use futures_util::{FutureExt, TryStreamExt};
@@ -17,6 +15,7 @@ use klamm_client::{
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use crate::executor::without_tokio;
 use crate::support::{client, fresh_topic};
 
 /// Shorter than a lock, so that an expiry cannot pass for a release.
@@ -356,26 +355,6 @@ async fn a_job_that_kills_its_worker_takes_no_other_job_along() {
     tokio::join!(run(1), run(16));
 }
 
-struct Unpark(std::thread::Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
-    }
-}
-
-/// An executor without tokio.
-fn block_on<T>(future: impl Future<Output = T>) -> T {
-    let mut future = pin!(future);
-    let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
-    loop {
-        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
-            Poll::Ready(output) => return output,
-            Poll::Pending => std::thread::park(),
-        }
-    }
-}
-
 #[tokio::test]
 async fn a_thread_without_a_runtime_can_use_a_queue() {
     let client = client().await;
@@ -383,14 +362,14 @@ async fn a_thread_without_a_runtime_can_use_a_queue() {
     let thread = std::thread::spawn(move || {
         let client = blocking::Client::connect(Client::builder(&client.config().bootstrap)).unwrap();
         let builder = client.queue_consumer_builder(&topic).deliveries_max(Some(1));
-        block_on(builder.clone().build().close()).unwrap();
-        drop(block_on(join(&builder, &topic).recv()).unwrap());
+        without_tokio(builder.clone().build().close()).unwrap();
+        drop(without_tokio(join(&builder, &topic).recv()).unwrap());
         let mut queue = join(&builder, &topic);
-        let delivery = block_on(queue.try_next()).unwrap().unwrap();
+        let delivery = without_tokio(queue.try_next()).unwrap().unwrap();
         assert_eq!(delivery.delivery_count(), 2, "{builder:?} {queue:?}");
-        assert!(block_on(queue.try_next()).unwrap().is_none());
-        block_on(delivery.accept()).unwrap();
-        block_on(queue.close()).unwrap();
+        assert!(without_tokio(queue.try_next()).unwrap().is_none());
+        without_tokio(delivery.accept()).unwrap();
+        without_tokio(queue.close()).unwrap();
     });
     until(async || thread.is_finished()).await;
     thread.join().unwrap();

@@ -6,6 +6,8 @@
 mod administration;
 mod commits;
 mod dead_letters;
+#[path = "../cluster/executor.rs"]
+mod executor;
 mod failover;
 mod member;
 mod processing;

@@ -1,8 +1,5 @@
 //! Consumers in programs that drop them, block their threads, misspell a topic or have no runtime.
 
-use std::pin::pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Wake};
 use std::time::Duration;
 
 use klamm_client::admin::AlterConfig;
@@ -12,6 +9,7 @@ use klamm_client::{
 };
 use tokio::time::timeout;
 
+use crate::executor::without_tokio;
 use crate::member::{Scene, WAIT, read};
 use crate::support::{client, fresh_name};
 
@@ -137,23 +135,4 @@ fn a_program_without_async_code_produces_and_consumes() {
         let offsets = client.admin().list_group_offsets(&scene.group).await.unwrap();
         assert!(offsets[&scene.partition(0)].offset >= Offset(2));
     });
-}
-
-fn without_tokio<T>(future: impl Future<Output = T>) -> T {
-    struct Unpark(std::thread::Thread);
-
-    impl Wake for Unpark {
-        fn wake(self: Arc<Self>) {
-            self.0.unpark();
-        }
-    }
-
-    let waker = Arc::new(Unpark(std::thread::current())).into();
-    let mut future = pin!(future);
-    loop {
-        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
-            Poll::Ready(output) => return output,
-            Poll::Pending => std::thread::park(),
-        }
-    }
 }
