@@ -45,7 +45,12 @@ async fn a_cluster_that_is_well_gets_no_complaint() {
     let (disks, others): (Vec<_>, Vec<_>) = findings.iter().partition(is_disk);
     let bad: Vec<_> = others.iter().filter(|finding| finding["level"] != "good").collect();
     assert!(bad.is_empty(), "{bad:?}");
-    let subjects: Vec<_> = others.iter().map(|finding| &finding["subject"]).collect();
+    let mut subjects: Vec<_> = others
+        .iter()
+        .filter_map(|finding| finding["subject"].as_str())
+        .collect();
+    // Latencies appear only after the brokers' first reports, which may come before or after this run.
+    subjects.retain(|subject| !subject.starts_with("latency of"));
     assert_eq!(
         subjects,
         [
