@@ -123,7 +123,7 @@ const LATE_SEEDS: [(Bug, u64); 17] = [
     (Bug::LeadAgainstTier, 40),
     (Bug::FinishBelowMinimum, 27),
     (Bug::KeepRemovedEligible, 22),
-    (Bug::TrustDeposedShareLeader, 177),
+    (Bug::TrustDeposedShareLeader, 263),
     (Bug::DeliverWithoutLease, 145),
     (Bug::TrustSourceLog, 57),
 ];
