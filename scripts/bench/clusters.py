@@ -18,6 +18,7 @@ from bench.encrypted import MECHANISM, Certificates, Login, Started, addresses, 
 HERE = os.path.dirname(os.path.abspath(__file__))
 PEER = os.path.join(HERE, "..", "kafka-peer", "cluster")
 KAFKA_HOME = os.environ.get("KAFKA_HOME") or os.path.join(tempfile.gettempdir(), "kafka-peer")
+KAFKA_VERSION = subprocess.check_output([PEER, "version"], text=True).strip()
 
 # What a measurement tells of one case.
 Report = dict[str, Any]

@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import Any
 
 import harness
-from bench.clusters import KAFKA_HOME, PEER
+from bench.clusters import KAFKA_HOME, KAFKA_VERSION, PEER
 from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 ROOT = Path(__file__).resolve().parents[2]
-NEWEST_KAFKA = "4.3.1"
+NEWEST_KAFKA = KAFKA_VERSION
 NODES = (1, 2, 3)
 TIMEOUT_SECONDS = 60
 # Short-lived JVMs start sooner without the optimising compiler.

@@ -214,7 +214,7 @@ CLIENTS = {
     "franz-go": Client("franz-go", found("franz-go/go.mod", r"franz-go v(\S+)"), with_franz_go),
     "java": Client(
         "Java's producer and consumer",
-        found("../../scripts/kafka-peer/pom.xml", r"<artifactId>kafka-tools</artifactId><version>([^<]+)"),
+        found("../../scripts/kafka-peer/cluster", r"KAFKA_VERSION:-([\d.]+)"),
         with_java,
     ),
 }
