@@ -9,7 +9,7 @@ use klamm_types::Timestamp;
 use crate::DECOMPRESSED_SIZE_MAX;
 use crate::batch::Batch;
 use crate::compression::{Compression, Unpacked};
-use crate::error::BatchError;
+use crate::error::{BatchError, DecompressError};
 use crate::header::{AT_ATTRIBUTES, BatchHeader, HEADER_SIZE};
 use crate::record::RawRecord;
 use crate::varint::{Cursor, Source};
@@ -58,6 +58,8 @@ pub struct CheckRules {
     pub keys: KeyRule,
     /// `None` accepts all timestamps. Applies only if the records are checked.
     pub timestamps: Option<TimestampBounds>,
+    /// Limit for each record of a compressed batch, without its length field. Applies only if the records are checked.
+    pub decompressed_record_size_max: usize,
 }
 
 impl CheckRules {
@@ -70,6 +72,7 @@ impl CheckRules {
             },
             keys: KeyRule::Optional,
             timestamps: None,
+            decompressed_record_size_max: usize::MAX,
         }
     }
 
@@ -88,6 +91,7 @@ impl CheckRules {
             depth: RecordDepth::Header,
             keys: KeyRule::Optional,
             timestamps: None,
+            decompressed_record_size_max: usize::MAX,
         }
     }
 
@@ -179,6 +183,9 @@ impl Batch {
         let (mut last_delta, mut max) = (-1, Timestamp::NONE);
         for index in 0..self.header.records_count {
             let record = RawRecord::read(records).map_err(|cause| BatchError::BadRecord { index, cause })?;
+            if record.size > rules.decompressed_record_size_max {
+                self.refuse_if_compressed(rules.decompressed_record_size_max)?;
+            }
             let follows = match rules.origin {
                 OriginRule::Produced => record.offset_delta == index,
                 OriginRule::Stored => {
@@ -205,6 +212,15 @@ impl Batch {
                 max_timestamp: Some(max),
             }),
             count => Err(BatchError::RecordsLeftOver { count }),
+        }
+    }
+
+    /// As in Kafka, only the batch size limits an uncompressed record.
+    #[cold]
+    fn refuse_if_compressed(&self, size_max: usize) -> Result<(), BatchError> {
+        match self.header.attributes.compression()? {
+            Compression::None => Ok(()),
+            codec => Err(BatchError::Decompress(DecompressError::TooLarge { codec, size_max })),
         }
     }
 }

@@ -58,6 +58,8 @@ pub struct Record {
 /// by piece, its earlier bytes are already gone, and only lengths and deltas can be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RawRecord {
+    /// The size without the length field.
+    pub size: usize,
     pub timestamp_delta: i64,
     pub offset_delta: i32,
     pub key: Option<Range<usize>>,
@@ -99,6 +101,7 @@ impl RawRecord {
         }
         let end = source.position();
         Ok(RawRecord {
+            size,
             timestamp_delta,
             offset_delta,
             key,

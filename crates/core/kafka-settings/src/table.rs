@@ -99,7 +99,7 @@ pub const TABLE: &[(Class, &str)] = &[
          group.initial.rebalance.delay.ms log.cleaner.delete.retention.ms log.cleaner.max.compaction.lag.ms \
          log.cleaner.min.cleanable.ratio log.cleaner.min.compaction.lag.ms log.cleanup.policy log.flush.interval.messages \
          log.index.interval.bytes log.index.size.max.bytes log.local.retention.bytes log.local.retention.ms \
-         log.remote.copy.lag.bytes log.remote.copy.lag.ms \
+         log.remote.copy.lag.bytes log.remote.copy.lag.ms max.decompressed.message.bytes \
          log.message.timestamp.after.max.ms \
          log.message.timestamp.before.max.ms log.message.timestamp.type log.retention.bytes log.retention.ms \
          log.roll.jitter.ms log.roll.ms log.segment.bytes log.segment.delete.delay.ms message.max.bytes min.insync.replicas \
@@ -153,11 +153,15 @@ pub const TABLE: &[(Class, &str)] = &[
         "ssl.keystore.type ssl.truststore.type ssl.protocol ssl.keymanager.algorithm ssl.trustmanager.algorithm \
          ssl.secure.random.implementation ssl.allow.* sasl.server.max.receive.size sasl.oauthbearer.scope.claim.name \
          sasl.oauthbearer.jwks.endpoint.retry.* connection.failed.authentication.delay.ms"),
+    (NoEffect("Klamm checks the issuer whenever sasl.oauthbearer.expected.issuer is set"),
+        "sasl.oauthbearer.allow.unverified.issuer"),
     (NoEffect("there is no JVM; see log_level and the Prometheus metrics"),
         "metric.reporters metrics.* kafka.metrics.* auto.include.jmx.reporter KAFKA_JMX_* KAFKA_LOG4J_* KAFKA_TOOLS_LOG4J_* \
          KAFKA_HEAP_OPTS KAFKA_JVM_PERFORMANCE_OPTS KAFKA_GC_LOG_OPTS KAFKA_HOME KAFKA_VERSION"),
 
     (Warned("Klamm uses rustls instead of Java's security providers", &["SunJSSE"]), "ssl.provider security.providers"),
+    (Warned("Klamm always checks the audience; for tokens without one, set sasl_oauthbearer_audience_claim_name", &["false"]),
+        "sasl.oauthbearer.allow.unverified.audience"),
     (Warned("Klamm has no delegation tokens; use SCRAM or OAUTHBEARER", &[]),
         "delegation.token.secret.key delegation.token.master.key"),
     (Warned("quotas are set with `klamm quota set` or `kafka-configs`", &["9223372036854775807"]),

@@ -54,6 +54,9 @@ pub const VALIDATION_LEVEL: u32 = LOG_REPORTS_LEVEL;
 /// From this level on, the cluster checks a replica's log against the other replicas, and a bucket against the metadata.
 pub const INTEGRITY_LEVEL: u32 = 11;
 
+/// From this level on, every broker enforces `max.decompressed.message.bytes`.
+pub const RECORD_LIMIT_LEVEL: u32 = INTEGRITY_LEVEL;
+
 /// From this level on, brokers can be demoted.
 pub const DEMOTION_LEVEL: u32 = INTEGRITY_LEVEL;
 

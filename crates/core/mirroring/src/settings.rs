@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use klamm_metadata::Image;
-use klamm_metadata::config::{check_topic_setting, is_validation_setting, topic_setting};
+use klamm_metadata::config::{
+    NO_RECORD_LIMIT, RECORD_LIMIT, check_topic_setting, is_validation_setting, topic_setting,
+};
 use klamm_metadata::mirror::{COPIED_SETTINGS, TIER_SETTINGS};
 use klamm_types::counted;
 
@@ -51,6 +53,10 @@ pub fn select(source: &[SourceSetting]) -> Selection {
         let is_listed = COPIED_SETTINGS.contains(&setting.name.as_str());
         // Validation has no cluster-wide defaults, so only its overrides matter.
         if (!is_listed || is_validation_setting(&setting.name)) && !setting.is_override {
+            continue;
+        }
+        // A source without this limit needs no override, which Kafka 4.3 and lower metadata levels would refuse.
+        if setting.name == RECORD_LIMIT && setting.value == NO_RECORD_LIMIT && !setting.is_override {
             continue;
         }
         // A broker's `log.retention.hours=-1` may appear as any negative number.
@@ -203,6 +209,15 @@ mod tests {
             let warning = short_tombstone_retention("prices", &source, bytes, rate);
             assert_eq!(warning.is_some(), is_warned, "{source:?} {bytes:?} {rate}");
         }
+    }
+
+    #[test]
+    fn a_record_limit_is_copied_only_if_it_is_set_and_the_level_allows_it() {
+        let selected = |value| select(&described(&[(RECORD_LIMIT, value, false)]));
+        assert_eq!(selected(NO_RECORD_LIMIT), Selection::default());
+        assert_eq!(selected("1000").copied[RECORD_LIMIT], "1000");
+        let at_old_level = selected("1000").within_level(&Image::new());
+        assert!(at_old_level.copied.is_empty() && at_old_level.omitted[RECORD_LIMIT].contains("level 11"));
     }
 
     #[test]

@@ -39,7 +39,9 @@ pub(crate) use replication::{SHARE_MIN_ISR, SYSTEM_TOPICS, TRANSACTIONS_MIN_ISR}
 pub(crate) use resolve::min_isr_for;
 pub use resolve::{ClusterConfig, Compression, Durability, GroupConfig, PlanConfig, TimestampType, TopicConfig};
 pub use share::{DEAD_LETTERS_ENABLE, DeadLetterTopicError, OffsetReset, ShareConfig, iso_duration};
-pub use table::{Bounds, ClusterSetting, Kind, LOG_LEVELS, TOPIC_SETTINGS, TopicSetting};
+pub use table::{
+    Bounds, ClusterSetting, Kind, LOG_LEVELS, NO_RECORD_LIMIT, RECORD_LIMIT, TOPIC_SETTINGS, TopicSetting,
+};
 pub use table::{cluster_names, cluster_setting, topic_setting};
 pub use tiers::{BACKUP_ENABLE, BACKUP_MAX_LOSS, BACKUP_RETENTION, BackupConfig, REMOTE_STORAGE_ENABLE, TierConfig};
 pub use tuning_table::{TUNING_SETTINGS, reason_for_no_effect};

@@ -51,6 +51,7 @@ pub struct TopicConfig {
     pub index_interval_bytes: i32,
     pub max_compaction_lag_ms: i64,
     pub max_message_bytes: i32,
+    pub max_decompressed_message_bytes: i32,
     pub message_timestamp_after_max_ms: i64,
     pub message_timestamp_before_max_ms: i64,
     pub message_timestamp_type: TimestampType,
@@ -324,6 +325,7 @@ impl Lookup<'_> {
             index_interval_bytes: self.value("index.interval.bytes"),
             max_compaction_lag_ms: self.value("max.compaction.lag.ms"),
             max_message_bytes: self.value("max.message.bytes"),
+            max_decompressed_message_bytes: self.value(super::RECORD_LIMIT),
             message_timestamp_after_max_ms: self.value("message.timestamp.after.max.ms"),
             message_timestamp_before_max_ms: self.value("message.timestamp.before.max.ms"),
             message_timestamp_type: match self.text("message.timestamp.type") {

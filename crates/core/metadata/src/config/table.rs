@@ -138,6 +138,11 @@ const NON_NEGATIVE: Bounds = Bounds::Range(0, i64::MAX);
 pub(super) const POSITIVE: Bounds = Bounds::Range(1, i64::MAX);
 const MINUS_ONE_UP: Bounds = Bounds::Range(-1, i64::MAX);
 
+/// The topic setting and cluster default that limits a record's decompressed size.
+pub const RECORD_LIMIT: &str = "max.decompressed.message.bytes";
+/// The default and maximum of [`RECORD_LIMIT`], which is the size of Java's largest array.
+pub const NO_RECORD_LIMIT: &str = "2147483639";
+
 /// All settings of topics, sorted by name.
 pub const TOPIC_SETTINGS: &[TopicSetting] = &[
     setting(
@@ -246,6 +251,9 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
             "The maximum time before a record becomes eligible for compaction. Accepted without effect on topics \
              that are not compacted.",
         ),
+    setting(RECORD_LIMIT, Kind::Int, NO_RECORD_LIMIT, Bounds::Range(1, INT - 8))
+        .cluster(RECORD_LIMIT)
+        .doc("The maximum decompressed size of each record in a compressed batch that a producer sends."),
     setting("max.message.bytes", Kind::Int, "1048588", Bounds::Range(0, INT))
         .cluster("message.max.bytes")
         .doc("The maximum size of a record batch, after compression."),

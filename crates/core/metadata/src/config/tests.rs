@@ -103,6 +103,7 @@ const TAKEN_BY_KAFKA: &[(&str, &str)] = &[
     ("local.retention.bytes", "5"),
     ("local.retention.ms", "-1"),
     ("max.compaction.lag.ms", "1"),
+    ("max.decompressed.message.bytes", "1"),
     ("max.message.bytes", "0"),
     ("message.timestamp.after.max.ms", "0"),
     ("message.timestamp.before.max.ms", "0"),

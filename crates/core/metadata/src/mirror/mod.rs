@@ -57,6 +57,7 @@ pub const COPIED_SETTINGS: &[&str] = &[
     "compression.type",
     "delete.retention.ms",
     "max.compaction.lag.ms",
+    crate::config::RECORD_LIMIT,
     "max.message.bytes",
     "message.timestamp.after.max.ms",
     "message.timestamp.before.max.ms",

@@ -168,6 +168,20 @@ fn limits(cases: &mut Cases) {
         }
         Ok(())
     });
+    for (limit, codec) in [
+        ("106", "producer"),
+        ("107", "producer"),
+        ("106", "zstd"),
+        ("106", "uncompressed"),
+    ] {
+        let name = format!("max.decompressed.message.bytes {limit} with {codec}");
+        cases.add(name, ALL, move |session, version| {
+            let configs = [("max.decompressed.message.bytes", limit), ("compression.type", codec)];
+            let topic = session.topic_with("limited", &configs)?;
+            send(session, version, &topic, "plain", batches::sized(200))?;
+            send(session, version, &topic, "gzip", batches::compressed(Compression::Gzip))
+        });
+    }
     cases.add("a batch above the default limit", ALL, |session, version| {
         let (topic, _) = session.shared("topic", 1)?;
         send(session, version, &topic, "", batches::sized(1_048_600))

@@ -184,6 +184,8 @@ pub fn settings() -> Vec<(&'static str, Option<&'static str>)> {
         ("compression.gzip.level", Some("9")),
         ("compression.gzip.level", Some("0")),
         ("compression.zstd.level", Some("99")),
+        ("max.decompressed.message.bytes", Some("0")),
+        ("max.decompressed.message.bytes", Some("2147483640")),
         ("max.message.bytes", Some("0")),
         ("max.message.bytes", Some("-1")),
         ("max.message.bytes", Some("2147483648")),

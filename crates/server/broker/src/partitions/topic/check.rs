@@ -4,9 +4,9 @@
 
 use bytes::Bytes;
 use klamm_record::{
-    BadRecord, Batch, BatchError, BatchHeader, CheckRules, Checked, Compression, CompressionLevel, HEADER_SIZE,
-    LOG_OVERHEAD, RecordBlock, RecordDepth, RecordFault, TimestampBounds, TimestampType, check_and_recompress,
-    split_first,
+    BadRecord, Batch, BatchError, BatchHeader, CheckRules, Checked, Compression, CompressionLevel,
+    DECOMPRESSED_SIZE_MAX, DecompressError, HEADER_SIZE, LOG_OVERHEAD, RecordBlock, RecordDepth, RecordFault,
+    TimestampBounds, TimestampType, check_and_recompress, split_first,
 };
 use klamm_types::{ErrorCode, Timestamp, chain};
 
@@ -31,6 +31,7 @@ pub enum TopicKeys {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProduceRules {
     pub message_bytes_max: usize,
+    pub decompressed_message_bytes_max: usize,
     pub segment_bytes: usize,
     pub timestamp_type: TimestampType,
     /// How far behind and ahead of this broker's clock a record may be, in milliseconds.
@@ -181,10 +182,11 @@ fn check_size(batch: &Batch, rules: &ProduceRules) -> Result<(), PartitionError>
 }
 
 fn check_rules(rules: &ProduceRules, now: Timestamp) -> CheckRules {
-    let base = match rules.keys {
+    let mut base = match rules.keys {
         TopicKeys::Optional => CheckRules::produced(),
         TopicKeys::Required => CheckRules::produced_compacted(),
     };
+    base.decompressed_record_size_max = rules.decompressed_message_bytes_max;
     match rules.timestamp_type {
         TimestampType::LogAppendTime => base,
         TimestampType::CreateTime => base.within(TimestampBounds {
@@ -230,6 +232,13 @@ fn from_batch(error: &BatchError) -> PartitionError {
 /// Refuses a batch whose first error is `error`, and names its bad records.
 #[cold]
 fn with_bad_records(error: &BatchError, batch: &Batch, checks: &CheckRules) -> PartitionError {
+    // The only limit below that of a whole batch is the topic's limit for one record.
+    if let BatchError::Decompress(DecompressError::TooLarge { size_max, .. }) = error
+        && *size_max < DECOMPRESSED_SIZE_MAX
+    {
+        let text = format!("a decompressed record exceeds max.decompressed.message.bytes, which is {size_max}");
+        return refused(error.error_code(), &text);
+    }
     let mut refusal = from_batch(error);
     let bad_records = error
         .record_index()
@@ -259,6 +268,7 @@ mod tests {
     fn rules() -> ProduceRules {
         ProduceRules {
             message_bytes_max: 1000,
+            decompressed_message_bytes_max: usize::MAX,
             segment_bytes: 10_000,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_ms_max: i64::MAX,
@@ -443,6 +453,37 @@ mod tests {
             ..rules()
         };
         assert_eq!(code(batch_of(NOW, b"no key"), &compacted), ErrorCode::InvalidRecord);
+    }
+
+    #[test]
+    fn every_path_limits_each_compressed_record() {
+        let to_zstd = TopicCompression::Codec(Compression::Zstd, CompressionLevel::Default);
+        // A record with a value of 100 bytes has 107 bytes after its length field.
+        for (compression, limit, fits) in [
+            (Compression::Lz4, 107, true),
+            (Compression::Lz4, 106, false),
+            (Compression::None, 106, true),
+        ] {
+            let mut builder = BatchBuilder::new(BatchOptions {
+                compression,
+                ..BatchOptions::default()
+            });
+            for size in [99, 100] {
+                builder.append(NOW, None, Some(&vec![7; size]), &[]).unwrap();
+            }
+            let batch = builder.build().unwrap().into_bytes();
+            let mut rules = ProduceRules {
+                decompressed_message_bytes_max: limit,
+                ..rules()
+            };
+            assert_eq!(accept_within(batch.clone(), &rules, NOW, 1000).is_some(), fits);
+            assert_eq!(accept_and_keep(batch.clone(), &rules, NOW, 1000).is_some(), fits);
+            let text = "a decompressed record exceeds max.decompressed.message.bytes, which is 106";
+            let refusal = (!fits).then(|| refused(ErrorCode::InvalidRecord, text));
+            assert_eq!(accept(batch.clone(), &rules, NOW).err(), refusal);
+            rules.compression = to_zstd;
+            assert_eq!(accept(batch, &rules, NOW).err(), refusal);
+        }
     }
 
     #[test]

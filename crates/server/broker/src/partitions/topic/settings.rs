@@ -60,6 +60,7 @@ fn produce_rules(topic: &TopicConfig) -> ProduceRules {
     ProduceRules {
         // No log accepts a larger batch, whatever the topic's setting is.
         message_bytes_max: size(topic.max_message_bytes).min(LogConfig::default().batch_bytes_max),
+        decompressed_message_bytes_max: size(topic.max_decompressed_message_bytes),
         segment_bytes: size(topic.segment_bytes),
         timestamp_type: match topic.message_timestamp_type {
             TopicTimestamps::CreateTime => TimestampType::CreateTime,
