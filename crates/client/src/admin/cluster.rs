@@ -7,7 +7,8 @@ use klamm_wire::add_raft_voter_request::Listener;
 use klamm_wire::describe_quorum_request::{PartitionData, TopicData};
 use klamm_wire::describe_quorum_response::ReplicaState;
 use klamm_wire::{
-    AddRaftVoterRequest, ApiKey, DescribeClusterRequest, DescribeQuorumRequest, RemoveRaftVoterRequest, VersionRange,
+    AddRaftVoterRequest, ApiKey, DescribeClusterRequest, DescribeQuorumRequest, RemoveRaftVoterRequest,
+    UnregisterControllerRequest, VersionRange,
 };
 
 use super::{Admin, AdminError, Disk, Kind, accept, decode, failed, refused, required};
@@ -168,6 +169,21 @@ impl Admin {
         let response = decode::<AddRaftVoterRequest<'_>>(&reply)?;
         accept(
             &format!("adding voter {}", voter.node),
+            response.error_code,
+            response.error_message,
+        )
+    }
+
+    /// Drops a controller that is no longer a voter from the quorum's observers. A running controller joins again.
+    ///
+    /// # Errors
+    /// The node is a voter (`INVALID_REQUEST`), the cluster is too old, or the quorum has no majority.
+    pub async fn unregister_controller(&self, node: NodeId) -> Result<(), AdminError> {
+        let request = UnregisterControllerRequest { controller_id: node.0 };
+        let reply = self.call_any(Kind::Change, &request).await?;
+        let response = decode::<UnregisterControllerRequest>(&reply)?;
+        accept(
+            &format!("unregistering controller {node}"),
             response.error_code,
             response.error_message,
         )

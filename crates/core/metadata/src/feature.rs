@@ -57,6 +57,9 @@ pub const INTEGRITY_LEVEL: u32 = 11;
 /// From this level on, every broker enforces `max.decompressed.message.bytes`.
 pub const RECORD_LIMIT_LEVEL: u32 = INTEGRITY_LEVEL;
 
+/// From this level on, every controller understands a request to unregister an observer.
+pub const UNREGISTER_CONTROLLER_LEVEL: u32 = INTEGRITY_LEVEL;
+
 /// From this level on, brokers can be demoted.
 pub const DEMOTION_LEVEL: u32 = INTEGRITY_LEVEL;
 

@@ -114,6 +114,7 @@ async fn handle(client: &Client, request: &Request, served: Served) -> Answer {
         ApiKey::ManageScrub => api::scrub::manage(client, request).await,
         ApiKey::ManageBackups => api::backups::manage(client, request).await,
         ApiKey::AddRaftVoter => api::quorum::add_voter(client, request).await,
+        ApiKey::UnregisterController => api::quorum::unregister_controller(client, request).await,
         ApiKey::RemoveRaftVoter => api::quorum::remove_voter(client, request).await,
         ApiKey::CreateDelegationToken
         | ApiKey::RenewDelegationToken

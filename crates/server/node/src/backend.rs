@@ -363,11 +363,11 @@ impl Quorum for NodeBackend {
         let client = self.client.clone();
         let (controllers, image) = (self.controllers.clone(), self.published.image());
         let removed = match &change {
-            VoterChange::Remove { node, .. } => Some(*node),
+            VoterChange::Remove { node, .. } | VoterChange::Unregister { node } => Some(*node),
             VoterChange::Add { .. } => None,
         };
         async move {
-            super::quorum::change_voters(&client, change).await?;
+            super::quorum::change_voters(&client, &image, change).await?;
             if let Some(node) = removed {
                 super::setup::forget_controller(controllers.as_ref(), &image, node).await;
             }

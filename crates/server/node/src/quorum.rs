@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use klamm_broker::backend::{Endpoint, QuorumDescription, QuorumNode, QuorumReplica, RequestError, VoterChange};
 use klamm_controller::{ControllerClient, MemberDescription, QuorumDescription as Described, VoterAction};
+use klamm_metadata::Image;
+use klamm_metadata::feature::UNREGISTER_CONTROLLER_LEVEL;
 use klamm_types::{DirectoryId, ErrorCode, Offset};
 
 /// The name that Kafka's tools expect for a controller's listener.
@@ -22,7 +24,11 @@ pub(crate) async fn describe(client: &ControllerClient) -> Result<QuorumDescript
     Ok(convert(&described))
 }
 
-pub(crate) async fn change_voters(client: &ControllerClient, change: VoterChange) -> Result<(), RequestError> {
+pub(crate) async fn change_voters(
+    client: &ControllerClient,
+    image: &Image,
+    change: VoterChange,
+) -> Result<(), RequestError> {
     let (node_id, directory, action, timeout) = match change {
         VoterChange::Add {
             node,
@@ -31,6 +37,14 @@ pub(crate) async fn change_voters(client: &ControllerClient, change: VoterChange
             ..
         } => (node, directory, VoterAction::Add, timeout),
         VoterChange::Remove { node, directory } => (node, directory, VoterAction::Remove, REMOVE_TIMEOUT),
+        VoterChange::Unregister { node } => {
+            if let Some(message) = image.lacks_level(UNREGISTER_CONTROLLER_LEVEL, "requests to unregister a controller")
+            {
+                let code = ErrorCode::UnsupportedVersion;
+                return Err(RequestError { code, message });
+            }
+            (node, DirectoryId::ZERO, VoterAction::Unregister, REMOVE_TIMEOUT)
+        }
     };
     let store_id = (directory != DirectoryId::ZERO).then_some(directory.0);
     let change = klamm_controller::VoterChange {

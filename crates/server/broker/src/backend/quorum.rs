@@ -55,7 +55,7 @@ pub struct Endpoint {
     pub port: u16,
 }
 
-/// A change to the set of voters.
+/// A change to the quorum's members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VoterChange {
     Add {
@@ -67,5 +67,9 @@ pub enum VoterChange {
     Remove {
         node: NodeId,
         directory: DirectoryId,
+    },
+    /// Drops an observer and its cluster defaults.
+    Unregister {
+        node: NodeId,
     },
 }

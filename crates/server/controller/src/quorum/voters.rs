@@ -52,6 +52,8 @@ pub enum VoterAction {
     /// Makes a learner a voter.
     Add,
     Remove,
+    /// Removes the learners of a node that is not a voter.
+    Unregister,
 }
 
 /// Why the members were not changed.
@@ -67,6 +69,8 @@ pub enum VotersError {
     NotFound(NodeId),
     #[error("the voter of node {0} is alive with another store")]
     StillAlive(NodeId),
+    #[error("node {0} is a voter; remove it first with `klamm quorum remove {0}`")]
+    StillVoter(NodeId),
     #[error("node {0} is the last voter")]
     LastVoter(NodeId),
     #[error("{reason} (down or lagging: {}); the voters were not changed", silent.join(", "))]
@@ -86,9 +90,10 @@ impl VotersError {
     pub fn code(&self) -> ErrorCode {
         match self {
             VotersError::NotLeader => ErrorCode::NotController,
-            VotersError::NotFollowing(_) | VotersError::LastVoter(_) | VotersError::Unsafe { .. } => {
-                ErrorCode::InvalidRequest
-            }
+            VotersError::NotFollowing(_)
+            | VotersError::StillVoter(_)
+            | VotersError::LastVoter(_)
+            | VotersError::Unsafe { .. } => ErrorCode::InvalidRequest,
             VotersError::Duplicate(_) | VotersError::StillAlive(_) => ErrorCode::DuplicateVoter,
             VotersError::NotFound(_) => ErrorCode::VoterNotFound,
             VotersError::InProgress | VotersError::Raft(_) => ErrorCode::RequestTimedOut,
@@ -178,11 +183,12 @@ pub async fn turn(running: &Running) -> Result<(OwnedMutexGuard<()>, Membership)
     }
 }
 
-/// Adds or removes a voter.
+/// Adds or removes a voter, or unregisters an observer.
 pub async fn change(running: &Running, change: VoterChange) -> Result<(), VotersError> {
     match change.action {
         VoterAction::Add => add(running, change).await,
         VoterAction::Remove => remove(running, change).await,
+        VoterAction::Unregister => unregister(running, change).await,
     }
 }
 
@@ -268,6 +274,20 @@ async fn remove(running: &Running, change: VoterChange) -> Result<(), VotersErro
     set_voters(running, &membership, remaining).await?;
     tracing::info!(node = %change.node_id, raft_id = voter, "removed a voter");
     Ok(())
+}
+
+/// An unknown node is no error: the removal of a dead voter has already dropped it, and Kafka's tool unregisters it next.
+async fn unregister(running: &Running, change: VoterChange) -> Result<(), VotersError> {
+    let (_turn, membership) = turn(running).await?;
+    let is_meant = |id: &RaftId| membership.get_node(id).is_some_and(|member| change.means(member));
+    if membership.voter_ids().any(|id| is_meant(&id)) {
+        return Err(VotersError::StillVoter(change.node_id));
+    }
+    let lost: BTreeSet<RaftId> = membership.non_write_voter_ids().filter(is_meant).collect();
+    if lost.is_empty() {
+        return Ok(());
+    }
+    perform(running, Step::Forget { lost }).await
 }
 
 /// Removes a node's learners. A learner that is still running asks to join again.

@@ -224,6 +224,7 @@ impl VoterChange {
             node_id: self.node_id.0,
             store_id: self.store_id.map(store).unwrap_or_default(),
             remove: self.action == VoterAction::Remove,
+            unregister: self.action == VoterAction::Unregister,
             hops: 0,
         }
     }

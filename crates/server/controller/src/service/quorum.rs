@@ -334,6 +334,8 @@ pub async fn change_voters(
             store_id: Uuid::from_slice(&request.store_id),
             action: if request.remove {
                 VoterAction::Remove
+            } else if request.unregister {
+                VoterAction::Unregister
             } else {
                 VoterAction::Add
             },

@@ -62,7 +62,7 @@ fn a_wiped_voter_returns_as_another() {
 
 #[test]
 fn voters_come_and_go() {
-    let cluster = with_a_follower();
+    let mut cluster = with_a_follower();
     let observers: Vec<NodeId> = describe(&cluster)
         .members
         .iter()
@@ -94,6 +94,15 @@ fn voters_come_and_go() {
         .find(|member| Some(member.node_id) == description.leader)
         .unwrap();
     assert!(leading.is_voter && leading.log_end_offset > 0 && leading.last_fetch.0 > 0);
+    assert_eq!(
+        change(&cluster, NodeId(4), VoterAction::Unregister),
+        Err(ErrorCode::InvalidRequest)
+    );
+    cluster.kill(gone);
+    for _ in 0..2 {
+        assert_eq!(change(&cluster, gone, VoterAction::Unregister), Ok(()));
+        assert!(describe(&cluster).members.iter().all(|member| member.node_id != gone));
+    }
 }
 
 /// Such a removal used to stop the quorum for good. The leader's last heartbeats still show the dead nodes as alive.

@@ -52,6 +52,10 @@ impl KafkaFeature {
     }
 }
 
+const METADATA_VERSION: &str = "metadata.version";
+/// The `metadata.version` of Kafka 4.3, which Klamm 0.1.4 reports. Scripts that upgrade to it keep working.
+const KAFKA_4_3: i16 = 30;
+
 /// From `metadata.version` tools infer the version of Kafka. `group.version` is left out, because clients change their
 /// behaviour if it is listed.
 const KAFKA_FEATURES: &[KafkaFeature] = &[
@@ -68,9 +72,9 @@ const KAFKA_FEATURES: &[KafkaFeature] = &[
         metadata_level: 0,
     },
     KafkaFeature {
-        name: "metadata.version",
+        name: METADATA_VERSION,
         min: 7,
-        max: 30,
+        max: 33,
         metadata_level: 0,
     },
     // Level 2 adds dead-letter topics.
@@ -182,6 +186,9 @@ async fn carry_out(client: &Client, asked: &UpdateFeaturesRequest<'_>, version: 
             let enables = upgrade_type == UpgradeType::Upgrade && (1..=known.max).contains(&update.max_version_level);
             if known.name == SHARE_VERSION && enables {
                 image.lacks_share_groups().map_or(Ok(()), |text| Err(refused(text)))?;
+                continue;
+            }
+            if known.name == METADATA_VERSION && enables && update.max_version_level >= KAFKA_4_3 {
                 continue;
             }
             if known.name == STREAMS_VERSION && enables {

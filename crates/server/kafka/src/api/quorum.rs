@@ -1,5 +1,6 @@
 //! DescribeQuorum (55) shows the controller quorum, as the metadata partition that Kafka's tools expect. AddRaftVoter
-//! (80) and RemoveRaftVoter (81) change it: any broker accepts them, and the quorum's leader performs them.
+//! (80), RemoveRaftVoter (81) and UnregisterController (94) change it: any broker accepts them, and the quorum's leader
+//! performs them.
 
 use std::time::Duration;
 
@@ -10,7 +11,10 @@ use klamm_wire::describe_quorum_request::DescribeQuorumRequest;
 use klamm_wire::describe_quorum_response::{
     DescribeQuorumResponse, Listener, Node, PartitionData, ReplicaState, TopicData,
 };
-use klamm_wire::{AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+use klamm_wire::{
+    AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
+    UnregisterControllerRequest, UnregisterControllerResponse,
+};
 
 use super::controller::timed_out;
 use crate::access::Resource;
@@ -172,6 +176,21 @@ pub(crate) async fn remove_voter(client: &Client, request: &Request) -> Answer {
     })
 }
 
+pub(crate) async fn unregister_controller(client: &Client, request: &Request) -> Answer {
+    let body = request.body();
+    let asked: UnregisterControllerRequest = request.decode(&body)?;
+    let change = VoterChange::Unregister {
+        node: NodeId(asked.controller_id),
+    };
+    let result = change_voters(client, None, asked.controller_id, change).await;
+    let (error_code, error_message) = parts(&result);
+    request.answer(&UnregisterControllerResponse {
+        error_code,
+        error_message,
+        ..Default::default()
+    })
+}
+
 async fn change_voters(
     client: &Client,
     cluster_id: Option<&str>,
@@ -189,7 +208,7 @@ async fn change_voters(
     if voter_id < 0 {
         return Err(RequestError {
             code: ErrorCode::InvalidRequest,
-            message: "a voter's id must not be negative".to_owned(),
+            message: "a controller's id must not be negative".to_owned(),
         });
     }
     match client.quorum().change_voters(change).await {

@@ -3,6 +3,7 @@
 mod deleted_topics;
 mod mirrors;
 mod plans;
+mod quorum;
 mod quotas;
 mod replicas;
 mod resets;
@@ -17,10 +18,10 @@ use bytes::Bytes;
 use klamm_metadata::access::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 use klamm_types::{ErrorCode, Uuid};
 use klamm_wire::{
-    AddRaftVoterRequest, AlterConfigsRequest, AlterUserScramCredentialsRequest, ApiKey, CreateAclsRequest,
-    CreatePartitionsRequest, CreateTopicsRequest, Decode, DecodeError, DeleteAclsRequest, DeleteGroupsRequest,
-    DeleteRecordsRequest, IncrementalAlterConfigsRequest, LeaveGroupRequest, OffsetCommitRequest, OffsetDeleteRequest,
-    Reader, RemoveRaftVoterRequest, Request, UpdateFeaturesRequest, WriteTxnMarkersRequest, read_response_header,
+    AlterConfigsRequest, AlterUserScramCredentialsRequest, ApiKey, CreateAclsRequest, CreatePartitionsRequest,
+    CreateTopicsRequest, Decode, DecodeError, DeleteAclsRequest, DeleteGroupsRequest, DeleteRecordsRequest,
+    IncrementalAlterConfigsRequest, LeaveGroupRequest, OffsetCommitRequest, OffsetDeleteRequest, Reader, Request,
+    UpdateFeaturesRequest, WriteTxnMarkersRequest, read_response_header,
 };
 
 pub(super) use self::streams::internal_topics;
@@ -88,8 +89,9 @@ pub(super) fn reader(key: ApiKey) -> Option<fn(&Exchange) -> Changes> {
         ApiKey::ManageScrub => scrub::manage_scrub,
         ApiKey::ManageBackups => mirrors::manage_backups,
         ApiKey::ManagePlan => plans::manage_plan,
-        ApiKey::AddRaftVoter => add_voter,
-        ApiKey::RemoveRaftVoter => remove_voter,
+        ApiKey::AddRaftVoter => quorum::add_voter,
+        ApiKey::RemoveRaftVoter => quorum::remove_voter,
+        ApiKey::UnregisterController => quorum::unregister_controller,
         _ => return None,
     })
 }
@@ -463,23 +465,6 @@ fn change_features(exchange: &Exchange) -> Changes {
     let change = Change::new("change features", cluster()).with(changed);
     let change = change.after(answered.error_code);
     Ok(change.filter(|_| !asked.validate_only).into_iter().collect())
-}
-
-fn add_voter(exchange: &Exchange) -> Changes {
-    let asked: AddRaftVoterRequest<'_> = exchange.asked()?;
-    let answered = exchange.answered::<AddRaftVoterRequest<'_>>()?;
-    Ok(voter("add voter", asked.voter_id, answered.error_code))
-}
-
-fn remove_voter(exchange: &Exchange) -> Changes {
-    let asked: RemoveRaftVoterRequest<'_> = exchange.asked()?;
-    let answered = exchange.answered::<RemoveRaftVoterRequest<'_>>()?;
-    Ok(voter("remove voter", asked.voter_id, answered.error_code))
-}
-
-fn voter(action: &'static str, node: i32, code: i16) -> Vec<Change> {
-    let change = Change::new(action, cluster()).with([format!("node {node}")]);
-    change.after(code).into_iter().collect()
 }
 
 #[cfg(test)]

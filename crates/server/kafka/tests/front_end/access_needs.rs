@@ -339,6 +339,7 @@ fn of_the_cluster() -> Vec<Case> {
         UpdateFeaturesRequest { feature_updates: vec![] } 2 needs Alter Cluster;
         AddRaftVoterRequest { voter_id: 1 } 0 needs Alter Cluster;
         RemoveRaftVoterRequest { voter_id: 1 } 0 needs Alter Cluster;
+        UnregisterControllerRequest { controller_id: 1 } 0 needs Alter Cluster;
         ManagePlanRequest { action: 1 } 0 needs Describe Cluster;
         ManagePlanRequest { action: 2 } 0 needs Alter Cluster;
         ManageBackupsRequest { action: 0 } 0 needs Describe Cluster;

@@ -65,10 +65,10 @@ async fn every_version_lists_what_is_served() {
             expected.finalized_features = vec![
                 finalized("eligible.leader.replicas.version", 1),
                 finalized("kraft.version", 1),
-                finalized("metadata.version", 30),
+                finalized("metadata.version", 33),
             ];
             expected.supported_features = vec![
-                supported("metadata.version", 7, 30),
+                supported("metadata.version", 7, 33),
                 supported(METADATA_LEVEL, 1, METADATA_LEVEL_MAX as i16),
             ];
         }

@@ -52,7 +52,7 @@ fn updated(feature: &'static str) -> UpdatableFeatureResult<'static> {
 async fn the_controller_decides_about_its_own_level() {
     for version in 0..=2 {
         let front = front(vec![Ok(decided(96, "controller 3 is too old")), Ok(decided(0, ""))]).await;
-        let asked = asked(&[("metadata.version", 30), (METADATA_LEVEL, 3)]);
+        let asked = asked(&[("metadata.version", 33), (METADATA_LEVEL, 3)]);
         let answer = front.call(&asked, version).await;
         let expected = UpdateFeaturesResponse {
             error_code: 96,
@@ -126,7 +126,7 @@ async fn what_needs_no_controller_is_answered_without_one() {
     assert_eq!(other.error_code, 95);
     let text = other.error_message.unwrap();
     assert!(
-        text.starts_with("metadata.version stays at level 30 and can't be set to 29. Brokers support levels 7 to 30"),
+        text.starts_with("metadata.version stays at level 33 and can't be set to 29. Brokers support levels 7 to 33"),
         "{text}"
     );
     let mut unknown_type = asked(&[(METADATA_LEVEL, 2)]);

@@ -1,5 +1,5 @@
 //! Metadata (3), DescribeCluster (60) and DescribeTopicPartitions (75). And the quorum: DescribeQuorum (55),
-//! AddRaftVoter (80) and RemoveRaftVoter (81).
+//! AddRaftVoter (80), RemoveRaftVoter (81) and UnregisterController (94).
 
 use klamm_types::Uuid;
 use klamm_wire::describe_quorum_request::{PartitionData, TopicData};
@@ -7,7 +7,7 @@ use klamm_wire::describe_topic_partitions_request::{Cursor, TopicRequest};
 use klamm_wire::metadata_request::MetadataRequestTopic;
 use klamm_wire::{
     AddRaftVoterRequest, ApiKey, DescribeClusterRequest, DescribeQuorumRequest, DescribeTopicPartitionsRequest,
-    MetadataRequest, RemoveRaftVoterRequest,
+    MetadataRequest, RemoveRaftVoterRequest, UnregisterControllerRequest,
 };
 
 use super::{ALL, Cases, bad_names, from, unknown_id, until};
@@ -332,6 +332,10 @@ fn voters(cases: &mut Cases) {
             ..Default::default()
         };
         session.ask(version, &request)
+    });
+    cases.of(ApiKey::UnregisterController);
+    cases.add("an unknown controller", ALL, |session, version| {
+        session.ask(version, &UnregisterControllerRequest { controller_id: 9 })
     });
     cases.of(ApiKey::RemoveRaftVoter);
     cases.add("of another cluster", ALL, |session, version| {
