@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use klamm_client::NodeId;
 use klamm_client::admin::ApiVersions;
+use klamm_client::{Client, NodeId};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Outcome;
@@ -19,7 +19,7 @@ use crate::failure::Failure;
 const KAFKA_APIS: &str = include_str!("apis.txt");
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Show the cluster's id or its brokers, or unregister a broker.
+/// Show the cluster's id, brokers or API versions, or unregister a node.
 #[derive(clap::Parser)]
 pub enum Command {
     /// Print the cluster id.
@@ -43,11 +43,29 @@ pub enum Command {
         #[arg(long, short)]
         id: i32,
     },
+    /// Unregister a stopped controller that is no longer a voter.
+    #[command(mut_arg("command_config", |flag| flag.alias("config")))]
+    UnregisterController {
+        #[command(flatten)]
+        connection: Connection,
+        /// The controller's id.
+        #[arg(long, short)]
+        id: i32,
+    },
+    /// Show the API versions that each broker supports.
+    #[command(mut_arg("command_config", |flag| flag.alias("config")))]
+    ApiVersions(Connection),
 }
 
 pub async fn run(command: Command) -> Outcome {
     let connection = match &command {
         Command::ClusterId(connection) | Command::ListEndpoints { connection, .. } => connection,
+        Command::ApiVersions(connection) => return print_api_versions(&connection.settings()?.connect().await?).await,
+        Command::UnregisterController { connection, id } => {
+            connection.admin().await?.unregister_controller(NodeId(*id)).await?;
+            outln!("Controller {id} is no longer registered.")?;
+            return Ok(ExitCode::SUCCESS);
+        }
         Command::Unregister { connection, id } => {
             connection.admin().await?.unregister_broker(NodeId(*id)).await?;
             outln!("Broker {id} is no longer registered.")?;
@@ -95,6 +113,10 @@ pub async fn api_versions(args: ApiVersionsArgs) -> Outcome {
         client = commands::open(settings.config, settings.security) => client?,
         true = commands::all_refuse(&bootstrap) => return Err(commands::connection_refused(&bootstrap)),
     };
+    print_api_versions(&client).await
+}
+
+async fn print_api_versions(client: &Client) -> Outcome {
     for (id, broker) in &client.cluster().brokers {
         let versions = match client.admin().api_versions(*id).await {
             Ok(versions) => version_list(&versions),

@@ -177,26 +177,53 @@ pub async fn new_offsets(
     partitions: Option<BTreeSet<TopicPartition>>,
 ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
     let committed = admin.list_group_offsets(group).await?;
-    let before = |partition: &TopicPartition| committed.get(partition).map(|committed| committed.offset.0);
-    let by_flag = |partition: &TopicPartition| (partition.clone(), target.position(before(partition)));
-    let wanted: Vec<_> = match (plan, partitions) {
-        (Some(rows), _) => {
-            let own = rows
-                .iter()
-                .filter(|row| row.group.as_deref().is_none_or(|name| name == group));
-            own.map(|row| (row.partition.clone(), Position::Offset(row.offset)))
-                .collect()
-        }
-        (None, Some(partitions)) => partitions.iter().map(by_flag).collect(),
-        (None, None) => committed.keys().map(by_flag).collect(),
+    let current = committed
+        .into_iter()
+        .map(|(partition, committed)| (partition, Some(committed.offset.0)));
+    let current = CurrentOffsets {
+        group,
+        offsets: current.collect(),
     };
-    let mut offsets = BTreeMap::new();
-    for (partition, position) in wanted {
-        let offset = look_up(admin, &partition, position, before(&partition)).await?;
-        let offset = offset.with_context(|| format!("cannot shift {partition}: the group has no committed offset"))?;
-        offsets.insert(partition, offset);
+    current.after_reset(admin, plan, target, partitions).await
+}
+
+/// A group's committed offsets, or a share group's start offsets.
+pub struct CurrentOffsets<'a> {
+    pub group: &'a str,
+    pub offsets: BTreeMap<TopicPartition, Option<i64>>,
+}
+
+impl CurrentOffsets<'_> {
+    /// See [`new_offsets`].
+    pub async fn after_reset(
+        &self,
+        admin: &Admin,
+        plan: Option<&[Row]>,
+        target: &Target,
+        partitions: Option<BTreeSet<TopicPartition>>,
+    ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
+        let before = |partition: &TopicPartition| self.offsets.get(partition).copied().flatten();
+        let by_flag = |partition: &TopicPartition| (partition.clone(), target.position(before(partition)));
+        let wanted: Vec<_> = match (plan, partitions) {
+            (Some(rows), _) => {
+                let own = rows
+                    .iter()
+                    .filter(|row| row.group.as_deref().is_none_or(|name| name == self.group));
+                own.map(|row| (row.partition.clone(), Position::Offset(row.offset)))
+                    .collect()
+            }
+            (None, Some(partitions)) => partitions.iter().map(by_flag).collect(),
+            (None, None) => self.offsets.keys().map(by_flag).collect(),
+        };
+        let mut offsets = BTreeMap::new();
+        for (partition, position) in wanted {
+            let offset = look_up(admin, &partition, position, before(&partition)).await?;
+            let offset =
+                offset.with_context(|| format!("cannot shift {partition}: the group has no committed offset"))?;
+            offsets.insert(partition, offset);
+        }
+        Ok(offsets)
     }
-    Ok(offsets)
 }
 
 /// Prints CSV for `--from-file`. `groups` is the number of `--group` flags.

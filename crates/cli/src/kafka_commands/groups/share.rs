@@ -8,9 +8,7 @@ use klamm_client::{Client, ErrorCode};
 
 use super::describe::{assignment, coordinator};
 use super::{connect, finish, list_with_states, named_partitions, print_deletions, reset};
-use crate::commands::group::offsets::look_up;
 use crate::commands::group::share;
-use crate::commands::position::Position;
 use crate::failure::Failure;
 use crate::kafka_commands::Outcome;
 use crate::kafka_commands::connection::Connection;
@@ -20,7 +18,7 @@ use crate::output;
 /// List, describe and delete share groups, and reset their offsets.
 #[derive(clap::Parser)]
 #[command(group = clap::ArgGroup::new("action").required(true))]
-#[command(groups = ["groups", "topics", "view", "target", "mode"].map(clap::ArgGroup::new))]
+#[command(groups = ["groups", "topics", "view", "mode"].map(clap::ArgGroup::new))]
 pub struct Args {
     #[command(flatten)]
     connection: Connection,
@@ -37,7 +35,7 @@ pub struct Args {
     #[arg(long, group = "action", requires_all = ["group", "topic"], conflicts_with_all = ["all_groups", "all_topics", "dry_run"])]
     delete_offsets: bool,
     /// Set the start offsets of an inactive group.
-    #[arg(long, group = "action", requires_all = ["group", "topics", "target", "mode"], conflicts_with = "all_groups")]
+    #[arg(long, group = "action", requires_all = ["group", "Target", "mode"], conflicts_with = "all_groups")]
     reset_offsets: bool,
     /// A group; may be repeated.
     #[arg(long, group = "groups")]
@@ -63,15 +61,11 @@ pub struct Args {
     /// Include epochs.
     #[arg(long)]
     verbose: bool,
-    /// Reset to the earliest offset.
-    #[arg(long, group = "target")]
-    to_earliest: bool,
-    /// Reset to the end.
-    #[arg(long = "to-latest", group = "target")]
-    _to_latest: bool,
-    /// Reset to a time such as 2026-01-31T09:30:00.000 (UTC by default).
-    #[arg(long, group = "target", value_parser = reset::datetime)]
-    to_datetime: Option<i64>,
+    #[command(flatten)]
+    target: reset::Target,
+    /// Print the new offsets as CSV for --from-file.
+    #[arg(long)]
+    export: bool,
     /// Apply the new offsets.
     #[arg(long, group = "mode")]
     execute: bool,
@@ -201,6 +195,12 @@ async fn delete(admin: &Admin, groups: BTreeSet<&str>, listed: &[GroupListing]) 
 }
 
 async fn reset_offsets(admin: &Admin, group: &str, args: &Args) -> Result<(), Failure> {
+    let plan = args.target.plan(args.group.len())?;
+    if plan.is_none() && args.topic.is_empty() && !args.all_topics {
+        return Err(Failure::usage(
+            "--reset-offsets needs --topic, --all-topics or --from-file",
+        ));
+    }
     // Unlike other refusals, these make Kafka's tool exit with an error.
     match admin.describe_share_group(group).await {
         Ok(described) if !described.members.is_empty() => {
@@ -211,28 +211,37 @@ async fn reset_offsets(admin: &Admin, group: &str, args: &Args) -> Result<(), Fa
         }
         _ => {}
     }
-    let partitions = if args.all_topics {
-        admin.list_share_group_offsets(group).await?.into_keys().collect()
+    let partitions = if args.topic.is_empty() || plan.is_some() {
+        None
     } else {
-        named_partitions(admin, &args.topic).await?
+        Some(named_partitions(admin, &args.topic).await?)
     };
-    let position = match args.to_datetime {
-        Some(time) => Position::Time(time),
-        None if args.to_earliest => Position::Beginning,
-        None => Position::End,
+    let starts = match admin.list_share_group_offsets(group).await {
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => BTreeMap::new(),
+        listed => listed?,
     };
-    let mut offsets = BTreeMap::new();
-    for partition in partitions {
-        let offset = look_up(admin, &partition, position, None).await?;
-        offsets.extend(offset.map(|offset| (partition, offset)));
-    }
+    let starts = starts
+        .into_iter()
+        .map(|(partition, state)| (partition, state.start_offset.map(|offset| offset.0)));
+    let current = reset::CurrentOffsets {
+        group,
+        offsets: starts.collect(),
+    };
+    let offsets = current
+        .after_reset(admin, plan.as_deref(), &args.target, partitions)
+        .await?;
     if args.execute && !offsets.is_empty() {
         share::reset(admin, group, &offsets).await?;
     }
     let rows = offsets
         .into_iter()
         .map(|(partition, offset)| (group, partition, offset));
-    Ok(reset::print_table(&Vec::from_iter(rows), 15)?)
+    let rows = Vec::from_iter(rows);
+    Ok(if args.export {
+        reset::print_plan(&rows, args.group.len())
+    } else {
+        reset::print_table(&rows, 15)
+    }?)
 }
 
 async fn delete_offsets(admin: &Admin, group: &str, topics: &[String]) -> Result<(), Failure> {
