@@ -13,7 +13,7 @@ use klamm_metadata::config::{DEAD_LETTERS_ENABLE, DeadLetterTopicError};
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_metadata_records::requests::{CreatableTopic, CreateTopicsRequest, TopicSetting};
-use klamm_record::{Batch, Batches, BuildError};
+use klamm_record::{Batch, Batches, BuildError, Compression};
 use klamm_sharing::{DeadLetter, PendingLetters};
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition};
 use parking_lot::Mutex;
@@ -153,9 +153,7 @@ async fn write_batch(
     };
     let mut reason = "were deleted or are unreadable";
     match target.send(inner, &built.batch).await {
-        Err(Error::Write(error))
-            if matches!(error.code, ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) =>
-        {
+        Err(Error::Write(error)) if is_too_large(&built.batch, error.code) => {
             reason = "are too large for that topic";
             built = pending.build(&[], built.end)?;
             target.send(inner, &built.batch).await?;
@@ -170,6 +168,15 @@ async fn write_batch(
         );
     }
     Ok(built.end)
+}
+
+fn is_too_large(batch: &Batch, refusal: ErrorCode) -> bool {
+    match refusal {
+        ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => true,
+        // `max.decompressed.message.bytes` has no error code of its own.
+        ErrorCode::InvalidRecord => batch.header().attributes.compression() != Ok(Compression::None),
+        _ => false,
+    }
 }
 
 /// Returns batches from `first` on, and the offset below which the log has no other records from `first` on.
