@@ -75,7 +75,18 @@ def serves():
     assert read.stdout == b"still here\n", read.stdout
 
 
+def advises_tools_for_controllers(address):
+    """The request is DescribeCluster for the controllers' endpoints, as after --bootstrap-controller."""
+    body = header(60, 1) + bytes([0, 0, 2, 0])
+    with connect(address) as stream, stream.makefile("rb") as responses:
+        stream.sendall(struct.pack(">i", len(body)) + body)
+        response = responses.read(int.from_bytes(responses.read(4), "big"))
+    assert b"use --bootstrap-server" in response, response
+
+
 serves()
+for port in ("kafka", "grpc"):
+    advises_tools_for_controllers(cluster["nodes"][0][port])
 idle = [rss_mib(node) for node in cluster["nodes"]]
 begin = time.time()
 for node in cluster["nodes"]:

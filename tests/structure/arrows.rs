@@ -52,7 +52,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     (
         "klamm-broker",
-        "os types record metadata-records proto metadata replication hosting sharing coordinator tiering validation log bucket partition security trace transport",
+        "os types record wire metadata-records proto metadata replication hosting sharing coordinator tiering validation log bucket partition security trace transport",
     ),
     (
         "klamm-kafka",

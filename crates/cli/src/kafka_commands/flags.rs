@@ -16,7 +16,7 @@ const UNSUPPORTED: [(&str, &str); 4] = [
     ),
     (
         "--bootstrap-controller -C",
-        "use --bootstrap-server; brokers forward requests to the controller",
+        "Klamm's controllers have no Kafka listener; use --bootstrap-server with a broker's address",
     ),
     ("--client-metrics", "Klamm has no client metrics"),
     ("--delegation-token --user-principal", "Klamm has no delegation tokens"),

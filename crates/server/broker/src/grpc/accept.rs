@@ -19,7 +19,7 @@ use tonic::transport::server::Connected;
 
 use super::kafka::{FrontEnd, KAFKA_PREFACE};
 use super::strangers::{Admission, Stranger};
-use super::{Accepted, DATA_PREFACE, DataServers, GrpcTls, Incoming, NodeTls, UNSENT_BYTES_MAX};
+use super::{Accepted, DATA_PREFACE, DataServers, GrpcTls, Incoming, NodeTls, UNSENT_BYTES_MAX, misdirected};
 use crate::closing::OrderlyStream;
 use crate::data_threads::DataThreads;
 use crate::pending_connections::PendingPermit;
@@ -84,6 +84,7 @@ enum Lane {
     Control,
     Data,
     Kafka,
+    Misdirected,
 }
 
 /// The server that a connection is meant for.
@@ -124,7 +125,14 @@ impl Acceptor {
             }
         };
         let (runtime, target) = match lane {
-            Lane::Control => return self.serve(stream, peer, Target::Control, pending_permit).await,
+            Lane::Misdirected if self.tls.mode != GrpcTls::Required => {
+                tracing::debug!(%peer, "a Kafka client has connected to the gRPC port");
+                let refusal = timeout(PREFACE_TIMEOUT, misdirected::refuse(stream));
+                return drop(pending_permit.unless_evicted(refusal).await);
+            }
+            Lane::Control | Lane::Misdirected => {
+                return self.serve(stream, peer, Target::Control, pending_permit).await;
+            }
             Lane::Data => {
                 if let Err(error) = klamm_os::socket::limit_unsent(&stream, UNSENT_BYTES_MAX) {
                     tracing::debug!(%peer, %error, "cannot limit a connection's unsent bytes on this system");
@@ -244,8 +252,10 @@ async fn first_byte(stream: &TcpStream) -> io::Result<u8> {
 
 async fn read_preface(mut stream: TcpStream) -> io::Result<(TcpStream, Lane)> {
     stream.set_nodelay(true)?;
-    if first_byte(&stream).await? != DATA_PREFACE[0] {
-        return Ok((stream, Lane::Control));
+    match first_byte(&stream).await? {
+        misdirected::FIRST_BYTE => return Ok((stream, Lane::Misdirected)),
+        first if first != DATA_PREFACE[0] => return Ok((stream, Lane::Control)),
+        _ => {}
     }
     let mut preface = [0; DATA_PREFACE.len()];
     stream.read_exact(&mut preface).await?;

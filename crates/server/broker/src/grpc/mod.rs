@@ -3,6 +3,7 @@
 //! ```text
 //!                        ┌ first byte 'P' (HTTP/2's own preface) ► control runtime: Raft, sessions, metadata, Identify
 //!   node's gRPC port ────┼ first byte 0x16 (TLS), then HTTP/2    ► the same
+//!                        ├ first byte 0 (a Kafka client)          ► an error message, see `misdirected`
 //!                        ├ first bytes "KDATA\n", then either     ► data threads: replica streams
 //!                        └ first bytes "KAFKA\n", then perhaps TLS ► data threads: Kafka's protocol, see `kafka`
 //! ```
@@ -15,6 +16,7 @@
 mod accept;
 mod dial;
 pub mod kafka;
+mod misdirected;
 mod strangers;
 #[cfg(test)]
 mod tests;
@@ -45,6 +47,7 @@ use tower::util::MapRequestLayer;
 use accept::{Acceptor, Servers};
 pub use dial::{data_channel, dial_data};
 use kafka::FrontEnd;
+pub use misdirected::NO_CONTROLLER_LISTENER;
 
 use crate::closing::OrderlyStream;
 use crate::data_threads::DataThreads;

@@ -377,7 +377,10 @@ pub(crate) fn describe_cluster(client: &Client, request: &Request) -> Answer {
     let asked: DescribeClusterRequest = request.decode(&body)?;
     let refusal = match asked.endpoint_type {
         ENDPOINT_BROKERS => None,
-        ENDPOINT_CONTROLLERS => Some((ErrorCode::MismatchedEndpointType, "this is a broker's endpoint")),
+        ENDPOINT_CONTROLLERS => Some((
+            ErrorCode::MismatchedEndpointType,
+            klamm_broker::grpc::NO_CONTROLLER_LISTENER,
+        )),
         _ => Some((ErrorCode::UnsupportedEndpointType, "unknown endpoint type")),
     };
     if let Some((code, text)) = refusal {
