@@ -202,7 +202,7 @@ run_helm() { tests/kubernetes/run chart; }
 
 # The remaining steps have no quick form, and so no budget.
 step java - needs=venv,openssl,java,binaries reads="$python",scripts/kafka-peer by=prove
-run_java() { tests/clients/run "$tested/klamm" java java-4.4.0; }
+run_java() { tests/clients/run "$tested/klamm" java java-4.3.1; }
 
 step franz-go - needs=venv,openssl,go,binaries reads="$python" by=prove
 run_franz-go() { tests/clients/run "$tested/klamm" franz-go; }

@@ -55,6 +55,7 @@ def test_tools_set_up_a_queue(topic_name: str) -> None:
         return b"\n".join(lines).decode()
 
     assert "was upgraded" in tool("FeatureCommand", "upgrade --feature share.version=1")
+    assert "metadata.version was upgraded to 33" in tool("FeatureCommand", "upgrade --release-version 4.4")
     features = tool("FeatureCommand", "describe")
     assert re.search(r"share\.version.*FinalizedVersionLevel: 2", features), features
     assert re.search(r"streams\.version.*FinalizedVersionLevel: 1", features), features

@@ -20,8 +20,14 @@ from ordered_queues import check_order, check_takeover
 from running import JARS
 from share_consumers import check_franz_go_tests, check_kills
 
+
+def version_of(artifact: str) -> str:
+    return next(JARS.glob(f"lib/{artifact}-[0-9]*.jar")).stem.removeprefix(f"{artifact}-")
+
+
 HERE = Path(__file__).parent
-KAFKA = next(JARS.glob("lib/kafka-clients-*.jar")).stem.removeprefix("kafka-clients-")
+KAFKA = version_of("kafka-clients")
+OLDER_KAFKA = "4.3.1"
 NEWER_KAFKA = "4.4.0"
 
 
@@ -60,15 +66,15 @@ CHECKS: list[tuple[str, str, str, str, Callable[[str, Path], str]]] = [
     ("streams-smoke-classic", "Kafka Streams", KAFKA, f"classic group: {SMOKE}", lambda *at: streams_smoke.check(*at, KAFKA, "classic")),
     ("streams-smoke-group", "Kafka Streams", KAFKA, f"streams group: {SMOKE}", lambda *at: streams_smoke.check(*at, KAFKA, "streams")),
     ("connect", "Kafka Connect", KAFKA, "file to topic exactly once, and back to a file; a worker is killed, then each broker", connect.check),
-    ("mirror", "MirrorMaker 2", KAFKA, "copies a topic and a group's offsets to a second cluster", mirror.check),
+    ("mirror", "MirrorMaker 2", f"{version_of('connect-mirror')} on Connect {KAFKA}", "copies a topic and a group's offsets to a second cluster", mirror.check),
     ("quixstreams", "Quix Streams", pinned("quixstreams", "quixstreams"), RESTORED, client_test("quixstreams", "all counts exact")),
     ("spark", "Spark Structured Streaming", spark.VERSION, f"{KILLED}, then restarts from its checkpoint", spark.check),
     ("monitors", "kminion and Burrow", "newest", "lags beside a busy queue, while a topic is deleted", monitors.check),
     ("java", "Kafka's console producer and consumer", KAFKA, SECURED + TOOLS, client_test("java", "each way works")),
-    ("java-newer", "Java client and tools", NEWER_KAFKA, "the newest API versions", client_test("java-4.4.0", "all work")),
+    ("java-older", "Java client and tools", OLDER_KAFKA, "users, ACLs and share groups", client_test(f"java-{OLDER_KAFKA}", "all work")),
     ("franz-go", "franz-go", CLIENTS["franz-go"].version, SECURED, client_test("franz-go", "each way works")),
     ("share-java", "Java client", KAFKA, SHARED, lambda *at: check_kills(*at, "java")),
-    ("share-java-newer", "Java client", NEWER_KAFKA, SHARED, lambda *at: check_kills(*at, "java", NEWER_KAFKA)),
+    ("share-java-older", "Java client", OLDER_KAFKA, SHARED, lambda *at: check_kills(*at, "java", OLDER_KAFKA)),
     ("share-confluent-kafka", "confluent-kafka", CLIENTS["confluent-kafka"].version, SHARED, lambda *at: check_kills(*at, "confluent-kafka")),
     ("share-franz-go", "franz-go", CLIENTS["franz-go"].version, SHARED, lambda *at: check_kills(*at, "franz-go")),
     ("share-ordered-java", "Java client", KAFKA, ORDERED, lambda *at: check_order(*at, "java")),
@@ -77,7 +83,7 @@ CHECKS: list[tuple[str, str, str, str, Callable[[str, Path], str]]] = [
     ("share-takeover-franz-go", "franz-go", CLIENTS["franz-go"].version, TAKEOVER, lambda *at: check_takeover(*at, "franz-go")),
     ("share-franz-go-tests", "franz-go", CLIENTS["franz-go"].version, "its own `TestShareGroup…` tests", check_franz_go_tests),
     ("share-tools", "Kafka's Java tools", KAFKA, SHARE_TOOLS, share_tools.check),
-    ("share-tools-newer", "Kafka's Java tools", NEWER_KAFKA, SHARE_TOOLS, lambda *at: share_tools.check(*at, NEWER_KAFKA)),
+    ("share-tools-older", "Kafka's Java tools", OLDER_KAFKA, SHARE_TOOLS, lambda *at: share_tools.check(*at, OLDER_KAFKA)),
 ]
 
 

@@ -80,7 +80,7 @@ def check(klamm: str, folder: Path, version: str | None = None) -> str:
         tools.expect_records("--release", [15] * DELIVERY_LIMIT)
         tools.expect("--describe --group jobs --offsets --verbose", "jobs jobs 0", "16 0")
         check_resets(tools, tenth)
-        if version:
+        if not any(home.glob("lib/kafka-tools-4.[0-3].*")):
             check_resets_since_4_4(tools)
         check_deletion(tools)
     return "every command gave the expected output"

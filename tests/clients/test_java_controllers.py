@@ -1,0 +1,89 @@
+"""Kafka's tools for controllers, on a cluster whose controllers are not brokers."""
+
+import json
+import os
+import re
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+from harness import WITHOUT_PROXY, Server, free_ports, until
+
+CONTROLLERS, BROKER = (1, 2, 3), 4
+
+
+@dataclass
+class Nodes:
+    servers: dict[int, Server]
+    grpc: dict[int, str]
+    bootstrap: str
+
+
+@pytest.fixture
+def nodes(tmp_path: Path) -> Iterator[Nodes]:
+    addresses = (f"127.0.0.1:{port}" for port in free_ports(9))
+    nodes = Nodes({}, {node: next(addresses) for node in (*CONTROLLERS, BROKER)}, next(addresses))
+    voters = ",".join(f"{node}@{nodes.grpc[node]}" for node in CONTROLLERS)
+    with ExitStack() as stack:
+        for node, grpc in nodes.grpc.items():
+            settings = {"node_id": node, "data_dir": tmp_path / str(node), "controllers": voters, "roles": "controller"}
+            settings |= {"grpc_bind": grpc, "http_bind": next(addresses)}
+            if node == BROKER:
+                settings |= {"roles": "broker", "listeners": f"HOST://{nodes.bootstrap}"}
+            server = Server(os.environ["KLAMM"], settings, log=tmp_path / f"{node}.log")
+            nodes.servers[node] = stack.enter_context(server)
+        for server in nodes.servers.values():
+            server.wait_until_ready()
+        yield nodes
+
+
+def tool(line: str, exit_code: int = 0) -> str:
+    command = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{os.environ['KAFKA_HOME']}/lib/*"]
+    command += f"org.apache.kafka.tools.{line}".split()
+    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
+    assert done.returncode == exit_code, done.stdout
+    return done.stdout
+
+
+def klamm(line: str) -> str:
+    return subprocess.check_output([os.environ["KLAMM"], *line.split()], text=True)
+
+
+def test_a_broker_removes_and_unregisters_controllers(nodes: Nodes, tmp_path: Path) -> None:
+    quorum = f"MetadataQuorumCommand --bootstrap-server {nodes.bootstrap}"
+    unregister = f"ClusterTool unregister-controller --bootstrap-server {nodes.bootstrap} --id"
+
+    def directories() -> dict[str, str]:
+        return dict(re.findall(r"^(\d)\s+(\S+)", tool(f"{quorum} describe --replication"), re.MULTILINE))
+
+    def remove(node: str) -> str:
+        return f"{quorum} remove-controller --controller-id {node} --controller-directory-id={before[node]}"
+
+    before = directories()
+    leader, first, second = before
+    assert "is a voter" in tool(f"{unregister} {first}", exit_code=1)
+    tool(remove(first))
+    nodes.servers[int(first)].kill()
+    assert directories() == before
+    assert "no longer registered" in tool(f"{unregister} {first}")
+    assert set(directories()) == {leader, second}
+    assert f"Unregistered KRaft controller {second}" in tool(f"{remove(second)} --unregister")
+    until("the running controller is an observer again", lambda: second in directories())
+    until("the audit log has both changes", lambda: (tmp_path / "4.log").read_text().count("unregister controller") == 2)
+
+
+def test_the_alternatives_to_bootstrap_controller(nodes: Nodes, tmp_path: Path) -> None:
+    for address in (nodes.grpc[1], nodes.bootstrap):
+        refusal = tool(f"MetadataQuorumCommand --bootstrap-controller {address} describe --status", exit_code=1)
+        assert "use --bootstrap-server" in refusal
+    nodes.servers[BROKER].kill()
+    http = nodes.servers[1].http
+    until("the history names the dead broker", lambda: re.search(r"\bfenced", klamm(f"cluster why --http {http}")))
+    with WITHOUT_PROXY.open(f"http://{http}/status") as response:
+        status = json.load(response)
+    print(status, klamm(f"cluster why --http {http}"))
+    klamm(f"quorum backup --http {http} --to {tmp_path}/backup")
+    klamm(f"quorum backup --check {tmp_path}/backup")
