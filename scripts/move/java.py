@@ -1,16 +1,19 @@
 """Runs Kafka's Java programs: the clients in Driver.java, and MirrorMaker 2."""
 
 import contextlib
+import os
 import select
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.clusters import KAFKA_HOME, PEER
+from bench.clusters import KAFKA_HOME, KAFKA_VERSION, PEER
 
 from move.clusters import QUICK_JVM, TIMEOUT_SECONDS, Cluster
 
+# scripts/kafka-peer/pom.xml fetches MirrorMaker only with this release.
+MIRROR_MAKER_VERSION = "4.3.1"
 # These settings shorten MirrorMaker's start: it does not scan the jars, and runs no worker for the reverse direction.
 MIRROR_MAKER_START = """
 emit.heartbeats.enabled=false
@@ -39,7 +42,7 @@ class Driver:
 
 @contextlib.contextmanager
 def start_driver(folder: Path) -> Iterator[Driver]:
-    command = _java(QUICK_JVM, "-XX:+UseSerialGC", str(Path(__file__).with_name("Driver.java")))
+    command = _java(KAFKA_VERSION, QUICK_JVM, "-XX:+UseSerialGC", str(Path(__file__).with_name("Driver.java")))
     with (
         (folder / "java.log").open("w") as log,
         subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True) as process,
@@ -55,7 +58,7 @@ def start_mirror_maker(folder: Path, properties: str, *jvm_options: str) -> Iter
     """The properties must name the clusters `kafka` and `klamm`."""
     file = folder / "mirror-maker.properties"
     file.write_text(MIRROR_MAKER_START + properties)
-    command = _java(*jvm_options, "org.apache.kafka.connect.mirror.MirrorMaker", str(file))
+    command = _java(MIRROR_MAKER_VERSION, *jvm_options, "org.apache.kafka.connect.mirror.MirrorMaker", str(file))
     with file.with_suffix(".log").open("w") as log, subprocess.Popen(command, stdout=log, stderr=log) as process:
         try:
             yield process
@@ -63,7 +66,7 @@ def start_mirror_maker(folder: Path, properties: str, *jvm_options: str) -> Iter
             process.kill()
 
 
-def _java(*arguments: str) -> list[str]:
-    subprocess.run([PEER, "setup"], check=True)
-    logging = f"-Dlog4j.configurationFile={KAFKA_HOME}/log4j2.properties"
-    return ["java", logging, "-cp", f"{KAFKA_HOME}/lib/*", *arguments]
+def _java(version: str, *arguments: str) -> list[str]:
+    home = KAFKA_HOME if version == KAFKA_VERSION else f"{KAFKA_HOME}-{version}"
+    subprocess.run([PEER, "setup"], check=True, env={**os.environ, "KAFKA_HOME": home, "KAFKA_VERSION": version})
+    return ["java", f"-Dlog4j.configurationFile={home}/log4j2.properties", "-cp", f"{home}/lib/*", *arguments]

@@ -6,7 +6,7 @@ import re
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
@@ -17,25 +17,30 @@ CONTROLLERS, BROKER = (1, 2, 3), 4
 
 @dataclass
 class Nodes:
-    servers: dict[int, Server]
+    folder: Path
+    stack: ExitStack
     grpc: dict[int, str]
-    bootstrap: str
+    servers: dict[int, Server] = field(default_factory=dict)
+    bootstrap: str = ""
+
+    def start(self, node: int) -> Server:
+        grpc, http, kafka = (f"127.0.0.1:{port}" for port in free_ports(3))
+        voters = ",".join(f"{voter}@{address}" for voter, address in self.grpc.items())
+        settings = {"node_id": node, "data_dir": self.folder / str(node), "controllers": voters, "roles": "controller"}
+        settings |= {"grpc_bind": self.grpc.get(node, grpc), "http_bind": http}
+        if node not in CONTROLLERS:
+            settings |= {"roles": "broker", "listeners": f"HOST://{kafka}"}
+            self.bootstrap = kafka
+        server = Server(os.environ["KLAMM"], settings, log=self.folder / f"{node}.log")
+        self.servers[node] = self.stack.enter_context(server)
+        return server
 
 
 @pytest.fixture
 def nodes(tmp_path: Path) -> Iterator[Nodes]:
-    addresses = (f"127.0.0.1:{port}" for port in free_ports(9))
-    nodes = Nodes({}, {node: next(addresses) for node in (*CONTROLLERS, BROKER)}, next(addresses))
-    voters = ",".join(f"{node}@{nodes.grpc[node]}" for node in CONTROLLERS)
     with ExitStack() as stack:
-        for node, grpc in nodes.grpc.items():
-            settings = {"node_id": node, "data_dir": tmp_path / str(node), "controllers": voters, "roles": "controller"}
-            settings |= {"grpc_bind": grpc, "http_bind": next(addresses)}
-            if node == BROKER:
-                settings |= {"roles": "broker", "listeners": f"HOST://{nodes.bootstrap}"}
-            server = Server(os.environ["KLAMM"], settings, log=tmp_path / f"{node}.log")
-            nodes.servers[node] = stack.enter_context(server)
-        for server in nodes.servers.values():
+        nodes = Nodes(tmp_path, stack, {node: f"127.0.0.1:{free_ports(1)[0]}" for node in CONTROLLERS})
+        for server in [nodes.start(node) for node in (*CONTROLLERS, BROKER)]:
             server.wait_until_ready()
         yield nodes
 
@@ -87,3 +92,6 @@ def test_the_alternatives_to_bootstrap_controller(nodes: Nodes, tmp_path: Path) 
     print(status, klamm(f"cluster why --http {http}"))
     klamm(f"quorum backup --http {http} --to {tmp_path}/backup")
     klamm(f"quorum backup --check {tmp_path}/backup")
+    nodes.start(BROKER + 1).wait_until_ready()
+    change = "--alter --broker-defaults --add-config log.retention.ms=1000"
+    assert "Completed" in tool(f"ConfigCommand --bootstrap-server {nodes.bootstrap} {change}")

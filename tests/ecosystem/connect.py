@@ -7,7 +7,8 @@ from typing import Any
 from confluent_kafka import Consumer, TopicPartition
 
 from harness import Cluster, free_ports
-from running import Java, wait
+from running import JARS, OLDER_KAFKA, Java, wait
+from share_tools import kafka_home
 
 WORKER = "org.apache.kafka.connect.cli.ConnectDistributed"
 TOPIC = "lines"
@@ -25,7 +26,10 @@ class Worker(Java):
             "plugin.discovery": "service_load", "offset.flush.interval.ms": 500, "session.timeout.ms": 6000, "heartbeat.interval.ms": 1000,
             "scheduled.rebalance.max.delay.ms": 0,
         }  # fmt: skip
-        super().__init__(folder, name, WORKER, settings)
+        # The older client comes last, and provides only the class from which the connector reads its version.
+        older = kafka_home(OLDER_KAFKA) / "lib"
+        jars = f"{JARS}/lib/*:{older}/connect-file-{OLDER_KAFKA}.jar:{older}/kafka-clients-{OLDER_KAFKA}.jar"
+        super().__init__(folder, name, WORKER, settings, jars)
 
     def ask(self, path: str, settings: dict[str, str] | None = None) -> Any:
         """None: the worker cannot answer yet."""

@@ -5,7 +5,8 @@ from confluent_kafka import Consumer, KafkaException, TopicPartition
 
 from counting import PARTITIONS, WORDS, Counts, Words, create
 from harness import Cluster
-from running import Java, wait
+from running import OLDER_KAFKA, Java, wait
+from share_tools import kafka_home
 
 PROGRAM = "org.apache.kafka.connect.mirror.MirrorMaker"
 TOPIC, COPY, GROUP = "words", "one.words", "readers"
@@ -51,7 +52,7 @@ def check(klamm: str, folder: Path) -> str:
             # Without this, every start looks through all jars.
             "plugin.discovery": "service_load", "two.plugin.discovery": "service_load",
         }  # fmt: skip
-        with Java(folder, "mirror", PROGRAM, settings) as mirror:
+        with Java(folder, "mirror", PROGRAM, settings, f"{kafka_home(OLDER_KAFKA)}/lib/*") as mirror:
             wait("the group's offsets are copied", lambda: offsets(two.bootstrap, COPY) == expected)
             copied: list[str] = []
             counts = Counts(two.bootstrap, COPY, lambda value: copied.append(value.decode()) or 0)

@@ -17,17 +17,11 @@ import streams_smoke
 import word_count
 from kafka_clients import CLIENTS, pinned
 from ordered_queues import check_order, check_takeover
-from running import JARS
+from running import JARS, OLDER_KAFKA
 from share_consumers import check_franz_go_tests, check_kills
 
-
-def version_of(artifact: str) -> str:
-    return next(JARS.glob(f"lib/{artifact}-[0-9]*.jar")).stem.removeprefix(f"{artifact}-")
-
-
 HERE = Path(__file__).parent
-KAFKA = version_of("kafka-clients")
-OLDER_KAFKA = "4.3.1"
+KAFKA = next(JARS.glob("lib/kafka-clients-*.jar")).stem.removeprefix("kafka-clients-")
 NEWER_KAFKA = "4.4.0"
 
 
@@ -66,7 +60,7 @@ CHECKS: list[tuple[str, str, str, str, Callable[[str, Path], str]]] = [
     ("streams-smoke-classic", "Kafka Streams", KAFKA, f"classic group: {SMOKE}", lambda *at: streams_smoke.check(*at, KAFKA, "classic")),
     ("streams-smoke-group", "Kafka Streams", KAFKA, f"streams group: {SMOKE}", lambda *at: streams_smoke.check(*at, KAFKA, "streams")),
     ("connect", "Kafka Connect", KAFKA, "file to topic exactly once, and back to a file; a worker is killed, then each broker", connect.check),
-    ("mirror", "MirrorMaker 2", f"{version_of('connect-mirror')} on Connect {KAFKA}", "copies a topic and a group's offsets to a second cluster", mirror.check),
+    ("mirror", "MirrorMaker 2", OLDER_KAFKA, "copies a topic and a group's offsets to a second cluster", mirror.check),
     ("quixstreams", "Quix Streams", pinned("quixstreams", "quixstreams"), RESTORED, client_test("quixstreams", "all counts exact")),
     ("spark", "Spark Structured Streaming", spark.VERSION, f"{KILLED}, then restarts from its checkpoint", spark.check),
     ("monitors", "kminion and Burrow", "newest", "lags beside a busy queue, while a topic is deleted", monitors.check),
