@@ -1,6 +1,5 @@
 """Kafka's tools for controllers, on a cluster whose controllers are not brokers."""
 
-import json
 import os
 import re
 import subprocess
@@ -53,6 +52,11 @@ def tool(line: str, exit_code: int = 0) -> str:
     return done.stdout
 
 
+def metrics(server: Server) -> bytes:
+    with WITHOUT_PROXY.open(f"http://{server.http}/metrics") as response:
+        return bytes(response.read())
+
+
 def klamm(line: str) -> str:
     return subprocess.check_output([os.environ["KLAMM"], *line.split()], text=True)
 
@@ -87,9 +91,7 @@ def test_the_alternatives_to_bootstrap_controller(nodes: Nodes, tmp_path: Path) 
     nodes.servers[BROKER].kill()
     http = nodes.servers[1].http
     until("the history names the dead broker", lambda: re.search(r"\bfenced", klamm(f"cluster why --http {http}")))
-    with WITHOUT_PROXY.open(f"http://{http}/status") as response:
-        status = json.load(response)
-    print(status, klamm(f"cluster why --http {http}"))
+    assert any(b"klamm_quorum_active_controller 1" in metrics(nodes.servers[node]) for node in CONTROLLERS)
     klamm(f"quorum backup --http {http} --to {tmp_path}/backup")
     klamm(f"quorum backup --check {tmp_path}/backup")
     nodes.start(BROKER + 1).wait_until_ready()
