@@ -76,10 +76,10 @@ class Counter:
 
 
 @contextlib.contextmanager
-def word_counter(klamm: str, folder: Path, version: str) -> Iterator[Counter]:
+def word_counter(klamm: str, folder: Path, version: str, standbys: int = 1) -> Iterator[Counter]:
     with (
         Cluster(klamm) as cluster,
-        Application(cluster, folder, "counter", version, 1) as application,
+        Application(cluster, folder, "counter", version, standbys) as application,
     ):
         yield Counter(application)
 

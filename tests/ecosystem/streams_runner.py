@@ -88,6 +88,8 @@ class Application(contextlib.ExitStack):
             failed = [one.output.stem for one in self.launched if one.process.poll() == 1]
             assert not failed, f"these programs have failed: {failed}"
             group.update(describe(self.cluster, self.name))
+            if kind == "streams" and any(one.get("tasks", {}).get("warmup") for one in group.get("members", [])):
+                return False
             return (group.get("type"), group.get("state"), len(group.get("members", []))) == (kind, "Stable", members)
 
         wait(f"the {kind} group is stable with {members} members", is_stable)

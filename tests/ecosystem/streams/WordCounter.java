@@ -1,7 +1,11 @@
 import java.io.FileReader;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
 import java.util.Properties;
+import java.util.concurrent.locks.LockSupport;
 import java.util.stream.Collectors;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.KeyQueryMetadata;
@@ -16,6 +20,8 @@ import org.apache.kafka.streams.kstream.KTable;
 import org.apache.kafka.streams.kstream.Materialized;
 import org.apache.kafka.streams.kstream.Produced;
 import org.apache.kafka.streams.kstream.Repartitioned;
+import org.apache.kafka.streams.processor.StandbyUpdateListener;
+import org.apache.kafka.streams.processor.TaskId;
 import org.apache.kafka.streams.state.HostInfo;
 import org.apache.kafka.streams.state.QueryableStoreTypes;
 
@@ -25,7 +31,7 @@ import org.apache.kafka.streams.state.QueryableStoreTypes;
  * instances, and a count only for its own words.
  *
  * The setting `with.store` adds a store, `with.joins` adds joins with fixed partition counts, and `fail.on` names a word
- * that stops all instances.
+ * that stops all instances. Standby and warm-up tasks restore slowly while the file that `slow.while` names exists.
  */
 public class WordCounter {
     public static void main(String[] arguments) throws Exception {
@@ -41,6 +47,9 @@ public class WordCounter {
         KafkaStreams streams = new KafkaStreams(topology(settings), settings);
         streams.setUncaughtExceptionHandler(error -> StreamThreadExceptionResponse.SHUTDOWN_APPLICATION);
         Runtime.getRuntime().addShutdownHook(new Thread(streams::close));
+        if (settings.containsKey("slow.while")) {
+            streams.setStandbyUpdateListener(new Brake(Path.of(settings.getProperty("slow.while"))));
+        }
         streams.start();
         for (String printed = ""; ; Thread.sleep(200)) {
             KafkaStreams.State state = streams.state();
@@ -52,6 +61,18 @@ public class WordCounter {
                 System.out.println(printed = view);
             }
         }
+    }
+
+    record Brake(Path file) implements StandbyUpdateListener {
+        public void onBatchLoaded(TopicPartition changelog, String store, TaskId task, long offset, long size, long end) {
+            if (Files.exists(file)) {
+                LockSupport.parkNanos(200_000_000);
+            }
+        }
+
+        public void onUpdateStart(TopicPartition changelog, String store, long offset) {}
+
+        public void onUpdateSuspended(TopicPartition changelog, String store, long offset, long end, SuspendReason reason) {}
     }
 
     static Topology topology(Properties settings) {

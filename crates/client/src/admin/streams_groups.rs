@@ -10,7 +10,7 @@ use super::groups::{STREAMS, describing};
 use super::{Admin, AdminError, GroupDescription, GroupMember, GroupState, GroupType, Kind, accept, decode, required};
 use crate::consumer::TopicPartition;
 
-/// The response does not name the assignor, because there is only one.
+/// Version 0 of the response does not name the assignor, because there was only one.
 const ASSIGNOR: &str = "sticky";
 
 /// The group of a Kafka Streams application that runs with `group.protocol=streams`.
@@ -50,6 +50,8 @@ pub struct StreamThread {
     pub tasks: StreamTasks,
     /// The thread's tasks once other threads have released theirs.
     pub target: StreamTasks,
+    /// How many changelog offsets a task had yet to restore at the thread's last report, by subtopology id and partition.
+    pub task_lags: BTreeMap<(String, i32), i64>,
 }
 
 /// Tasks, as partitions by subtopology id.
@@ -112,8 +114,8 @@ impl Admin {
     pub(super) async fn describe_streams(&self, group_id: &str) -> Result<StreamsGroup, AdminError> {
         let request = StreamsGroupDescribeRequest {
             group_ids: vec![group_id],
-            include_authorized_operations: false,
             include_statuses: true,
+            ..Default::default()
         };
         let reply = self.call_coordinator(group_id, &request).await?;
         let response = decode::<StreamsGroupDescribeRequest<'_>>(&reply)?;
@@ -164,7 +166,7 @@ fn streams_group(group: &DescribedGroup<'_>) -> StreamsGroup {
             group_type: GroupType::Unknown(STREAMS.to_owned()),
             state: GroupState::from_wire(group.group_state),
             protocol_type: STREAMS.to_owned(),
-            assignor: ASSIGNOR.to_owned(),
+            assignor: group.assignor_name.unwrap_or(ASSIGNOR).to_owned(),
             group_epoch: Some(group.group_epoch),
             assignment_epoch: Some(group.assignment_epoch),
             members: members.collect(),
@@ -195,7 +197,21 @@ fn thread(member: &wire::Member<'_>) -> StreamThread {
         endpoint: endpoint.map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port)),
         tasks: tasks(&member.assignment),
         target: tasks(&member.target_assignment),
+        task_lags: task_lags(member),
     }
+}
+
+/// Kafka Streams reports an unknown offset as the highest number.
+fn task_lags(member: &wire::Member<'_>) -> BTreeMap<(String, i32), i64> {
+    let known = |offsets: &[wire::TaskOffset<'_>]| -> BTreeMap<(String, i32), i64> {
+        let known = offsets.iter().filter(|one| (0..i64::MAX).contains(&one.offset));
+        known
+            .map(|one| ((one.subtopology_id.to_owned(), one.partition), one.offset))
+            .collect()
+    };
+    let offsets = known(&member.task_offsets);
+    let lag = |(task, end): (_, i64)| offsets.get(&task).map(|offset| (task, (end - offset).max(0)));
+    known(&member.task_end_offsets).into_iter().filter_map(lag).collect()
 }
 
 fn tasks(assignment: &wire::Assignment<'_>) -> StreamTasks {

@@ -65,6 +65,10 @@ pub enum Call {
         group: String,
         heartbeat: Box<streams::Heartbeat>,
     },
+    StoreStreamsDescription {
+        group: String,
+        description: streams::Description,
+    },
     DescribeStreamsGroup {
         group: String,
     },
@@ -310,6 +314,7 @@ impl Call {
             | Call::DescribeConsumerGroup { group }
             | Call::DescribeStreamsGroup { group }
             | Call::StreamsHeartbeat { group, .. }
+            | Call::StoreStreamsDescription { group, .. }
             | Call::DeleteGroup { group }
             | Call::UndoReset { group, .. }
             | Call::Share { group, .. } => Some(group),

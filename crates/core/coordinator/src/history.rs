@@ -93,6 +93,8 @@ pub enum Happened {
         active: usize,
         standby: usize,
         moved: usize,
+        #[serde(default)]
+        warmup: usize,
     },
     /// A member of a streams group has asked the whole application to stop.
     ShutdownRequested {

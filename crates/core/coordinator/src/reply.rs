@@ -28,6 +28,7 @@ pub enum Reply {
     Share(Box<Result<share::Response, share::Refusal>>),
     ShareStore(Result<StoreReply, StoreError>),
     StreamsHeartbeat(Box<Result<streams::HeartbeatReply, streams::Refusal>>),
+    StoreStreamsDescription(Result<(), streams::Refusal>),
     DescribeStreamsGroup(Box<Result<streams::Described, streams::Refusal>>),
     UndoReset(Box<Result<resets::Described, share::Refusal>>),
 }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use klamm_metadata::config::StreamsConfig;
+
 /// The broker's settings for groups. The comment of each field names the Kafka setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -42,8 +44,8 @@ pub struct Settings {
     pub streams_initial_rebalance_delay: Duration,
     /// `group.streams.assignment.interval.ms`
     pub streams_assignment_interval: Duration,
-    /// `group.streams.num.standby.replicas`
-    pub streams_standby_replicas: usize,
+    /// The `group.streams.*` settings that the metadata holds.
+    pub streams: StreamsConfig,
     /// `group.streams.max.size`
     pub streams_members_max: usize,
     /// `offset.metadata.max.bytes`
@@ -84,7 +86,7 @@ impl Default for Settings {
             streams_heartbeat_interval: Duration::from_secs(5),
             streams_initial_rebalance_delay: Duration::from_secs(3),
             streams_assignment_interval: Duration::ZERO,
-            streams_standby_replicas: 0,
+            streams: StreamsConfig::default(),
             streams_members_max: i32::MAX as usize,
             offset_metadata_bytes_max: 4096,
             offsets_retention: Duration::from_secs(10_080 * 60),

@@ -363,6 +363,7 @@ impl Shard {
                 draft.reply(id, Reply::ShareStore(result));
             }
             Call::StreamsHeartbeat { heartbeat, .. } => streams::heartbeat(&mut draft, id, heartbeat),
+            Call::StoreStreamsDescription { description, .. } => streams::store(&mut draft, id, description),
             Call::DescribeStreamsGroup { .. } => streams::describe(&mut draft, id),
             Call::Undoable(call) => return resets::remember(self, at, call, self.call(at, id, &call.call)),
             Call::UndoReset { request, .. } => resets::undo(&mut draft, self, id, *request),

@@ -19,6 +19,7 @@ pub struct TaskOwnership {
 pub struct TaskClaim {
     pub process: String,
     pub active: BTreeSet<(String, i32)>,
+    /// Includes warm-up tasks, which a client runs in the same way.
     pub standby: BTreeSet<(String, i32)>,
     /// The earliest time on the observer's clock at which the coordinator may remove the member.
     pub until: Duration,

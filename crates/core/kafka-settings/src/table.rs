@@ -111,6 +111,9 @@ pub const TABLE: &[(Class, &str)] = &[
          group.share.max.partition.max.record.locks group.share.record.lock.duration.ms \
          group.share.min.record.lock.duration.ms group.share.max.record.lock.duration.ms group.share.max.release.backoff.ms \
          group.streams.num.standby.replicas group.streams.max.standby.replicas \
+         group.streams.num.warmup.replicas group.streams.max.warmup.replicas group.streams.acceptable.recovery.lag \
+         group.streams.task.offset.interval.ms group.streams.min.task.offset.interval.ms \
+         group.streams.rack.aware.assignment.tags \
          errors.deadletterqueue.auto.create.topics.enable errors.deadletterqueue.topic.name.prefix"),
     (ClusterAlias(&["log.retention.ms"], MINUTE), "log.retention.minutes"),
     (ClusterAlias(&["log.retention.ms"], HOUR), "log.retention.hours"),

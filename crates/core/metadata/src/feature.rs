@@ -63,6 +63,9 @@ pub const UNREGISTER_CONTROLLER_LEVEL: u32 = INTEGRITY_LEVEL;
 /// From this level on, brokers can be demoted.
 pub const DEMOTION_LEVEL: u32 = INTEGRITY_LEVEL;
 
+/// From this level on, streams groups have warm-up tasks, rack tags and topology descriptions.
+pub const WARMUP_LEVEL: u32 = INTEGRITY_LEVEL;
+
 /// A metadata level, and what it adds to the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {
@@ -125,8 +128,8 @@ pub const LEVELS: &[Level] = &[
     },
     Level {
         number: INTEGRITY_LEVEL,
-        adds: "the replacement of leaders that lack committed records, the detection of a bucket's second writer, and \
-               the demotion of brokers",
+        adds: "the replacement of leaders that lack committed records, the detection of a bucket's second writer, \
+               the demotion of brokers, and warm-up tasks and topology descriptions in streams groups",
     },
 ];
 

@@ -23,6 +23,7 @@ pub fn details(group: &StreamsGroup) -> Value {
             "endpoint": thread.endpoint,
             "active": tasks(&thread.tasks.active),
             "standby": tasks(&thread.tasks.standby),
+            "warmup": tasks(&thread.tasks.warmup),
             "isReconciling": thread.tasks != thread.target,
         })
     });

@@ -83,6 +83,7 @@ pub const ADVERTISED: &[ApiKey] = &[
     ApiKey::DescribeShareGroupOffsets,
     ApiKey::AlterShareGroupOffsets,
     ApiKey::DeleteShareGroupOffsets,
+    ApiKey::StreamsGroupTopologyDescriptionUpdate,
     ApiKey::UnregisterController,
     ApiKey::ManagePlan,
     ApiKey::ManageMirror,

@@ -148,6 +148,7 @@ async fn handle_group(client: &Client, request: &Request) -> Answer {
         ApiKey::AlterShareGroupOffsets => api::share_offsets::alter(client, request).await,
         ApiKey::DeleteShareGroupOffsets => api::share_offsets::delete(client, request).await,
         ApiKey::StreamsGroupHeartbeat => api::streams_groups::heartbeat(client, request).await,
+        ApiKey::StreamsGroupTopologyDescriptionUpdate => api::streams_groups::store(client, request).await,
         ApiKey::StreamsGroupDescribe => api::streams_groups::describe(client, request).await,
         ApiKey::InitializeShareGroupState
         | ApiKey::ReadShareGroupState

@@ -45,6 +45,7 @@ fn a_set_of_seeds_is_clean_and_stormy() {
     assert!(count(|it| it.share_consumer_crashes > 0 && it.dead_letters > 0) > 0);
     assert!(count(|it| it.expired_segments > 0 && it.overtaken_followers > 0 && it.overtaken_consumers > 0) > 1);
     assert!(count(|it| it.standby_claims > 0) > 0);
+    assert!(count(|it| it.warmup_claims > 0) > 0);
     assert!(count(|it| it.cold_reads > 0) > 0);
     assert!(count(|it| it.tiered_reads > 0 && it.tier_restarts > 0 && it.store_failures > 0) > 1);
     assert!(count(|it| it.directory_moves > 0) > 1);

@@ -48,6 +48,22 @@ fn names(tasks: &BTreeMap<String, BTreeSet<i32>>) -> Vec<String> {
     names
 }
 
+fn lags(thread: &StreamThread) -> BTreeMap<String, i64> {
+    let lags = thread.task_lags.iter();
+    lags.map(|((subtopology, partition), &lag)| (format!("{subtopology}_{partition}"), lag))
+        .collect()
+}
+
+/// The warm-up tasks, with their lags if those are known.
+fn warmups(thread: &StreamThread) -> Vec<String> {
+    let lags = lags(thread);
+    let with_lag = |name: String| match lags.get(&name) {
+        Some(lag) => format!("{name} (lag {lag})"),
+        None => name,
+    };
+    names(&thread.tasks.warmup).into_iter().map(with_lag).collect()
+}
+
 fn cell(items: &[String]) -> String {
     if items.is_empty() {
         "-".to_owned()
@@ -61,7 +77,7 @@ pub(super) fn members_table(group: &StreamsGroup) -> String {
     let mut members = Vec::from_iter(group.members());
     members.sort_by_key(|(member, thread)| (&thread.process_id, &member.client_id));
     let headings = [
-        "MEMBER", "INSTANCE", "CLIENT", "HOST", "PROCESS", "EPOCH", "ACTIVE", "STANDBY",
+        "MEMBER", "INSTANCE", "CLIENT", "HOST", "PROCESS", "EPOCH", "ACTIVE", "STANDBY", "WARM-UP",
     ];
     let mut table = Table::new(&headings);
     for (member, thread) in members {
@@ -74,6 +90,7 @@ pub(super) fn members_table(group: &StreamsGroup) -> String {
             member.epoch.unwrap_or_default().to_string(),
             cell(&names(&thread.tasks.active)),
             cell(&names(&thread.tasks.standby)),
+            cell(&warmups(thread)),
         ]);
     }
     table.to_string()
@@ -112,9 +129,16 @@ pub(super) fn add_to_group(value: &mut Value, group: &StreamsGroup) {
 
 /// Adds the process and the tasks to a member's JSON.
 pub(super) fn add_to_member(value: &mut Value, thread: &StreamThread) {
-    let tasks = |tasks: &StreamTasks| json!({"active": names(&tasks.active), "standby": names(&tasks.standby)});
+    let tasks = |tasks: &StreamTasks| {
+        json!({
+            "active": names(&tasks.active),
+            "standby": names(&tasks.standby),
+            "warmup": names(&tasks.warmup),
+        })
+    };
     value["process"] = json!(thread.process_id);
     value["endpoint"] = json!(thread.endpoint);
     value["tasks"] = tasks(&thread.tasks);
     value["target_tasks"] = tasks(&thread.target);
+    value["task_lags"] = json!(lags(thread));
 }

@@ -46,9 +46,18 @@ pub fn sentence(happened: &Happened) -> String {
             format!("rebalance ended after {took_ms} ms: generation {generation} with {members}")
         }
         Happened::NotReady { cause } => format!("the group is not ready: {cause}"),
-        Happened::TasksAssigned { active, standby, moved } => {
+        Happened::TasksAssigned {
+            active,
+            standby,
+            moved,
+            warmup,
+        } => {
             let (active, standby) = (counted(active, "active task"), counted(standby, "standby task"));
-            format!("assigned {active} ({moved} to a new owner) and {standby}")
+            let copies = match warmup {
+                0 => format!(" and {standby}"),
+                _ => format!(", {standby} and {}", counted(warmup, "warm-up task")),
+            };
+            format!("assigned {active} ({moved} to a new owner){copies}")
         }
         Happened::ShutdownRequested { member } => format!("member {member} requested a shutdown of the application"),
         Happened::Unowned {

@@ -38,6 +38,7 @@ pub fn touched<'a>(group: Option<&Group>, change: &'a Change) -> Part<'a> {
             Transient::Share(share::Transient::Targets { .. }) | Transient::Streams(streams::Transient::LaidOut(_)) => {
                 Part::Common
             }
+            Transient::Streams(streams::Transient::Reported(member, _)) => Part::Member(member),
             // A member's size includes its timers from the start.
             Transient::Consumer(_) | Transient::Share(_) | Transient::Streams(_) => Part::Nothing,
         },

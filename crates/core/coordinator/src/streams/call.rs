@@ -1,10 +1,14 @@
 //! Requests about a streams group and their responses, independent of their encoding.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use bytes::Bytes;
 use klamm_types::ErrorCode;
 
 use super::Refusal;
+use super::layout::TASKS_MAX;
+use super::member::Task;
 use super::topology::{InternalTopic, Topology};
 use crate::call::Client;
 use crate::consumer::member::LEFT_FOR_A_WHILE;
@@ -15,11 +19,15 @@ const PROFILE_BYTES_MAX: usize = 16 << 10;
 /// Partitions by subtopology id. Each pair is a task.
 pub type TaskIds = BTreeMap<String, BTreeSet<i32>>;
 
-/// A member's tasks. There are no warm-up tasks.
+/// For each task, the sum of the offsets in its changelogs.
+pub type TaskOffsets = BTreeMap<Task, i64>;
+
+/// A member's tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assignment {
     pub active: TaskIds,
     pub standby: TaskIds,
+    pub warmup: TaskIds,
 }
 
 /// The address at which a process answers interactive queries.
@@ -32,6 +40,7 @@ pub struct Endpoint {
 /// StreamsGroupHeartbeat. A field that is `None` has not changed since the last heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Heartbeat {
+    pub version: i16,
     pub member: String,
     /// 0 joins, -1 leaves, and -2 leaves for a while (static members).
     pub member_epoch: i32,
@@ -51,8 +60,8 @@ pub struct Heartbeat {
     pub process: Option<String>,
     pub endpoint: Option<Endpoint>,
     pub tags: Option<Vec<(String, String)>>,
-    /// Whether the request has task offsets or task end offsets, which are not supported.
-    pub has_task_offsets: bool,
+    pub offsets: Option<TaskOffsets>,
+    pub end_offsets: Option<TaskOffsets>,
     /// The member asks all processes of the application to stop.
     pub requests_shutdown: bool,
 }
@@ -62,6 +71,9 @@ pub struct Heartbeat {
 pub struct HeartbeatReply {
     pub member_epoch: i32,
     pub interval_ms: i32,
+    pub task_offset_interval_ms: i32,
+    pub acceptable_recovery_lag: i64,
+    pub needs_description: bool,
     /// Must be sent even if it is empty: after a null list, a client keeps its old statuses.
     pub statuses: Vec<Status>,
     /// `None` if the member already knows its assignment.
@@ -73,7 +85,7 @@ pub struct HeartbeatReply {
     pub missing_topics: Vec<InternalTopic>,
 }
 
-/// A reason why an application cannot run.
+/// A reason why an application cannot run, or a warning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     pub code: StatusCode,
@@ -89,6 +101,8 @@ pub enum StatusCode {
     MissingInternalTopics = 3,
     ShutdownApplication = 4,
     AssignmentDelayed = 5,
+    /// Only a warning. Clients of version 0 would fail on this code.
+    MissingClientTags = 6,
 }
 
 /// The input partitions, by topic, of all threads that share an endpoint.
@@ -108,6 +122,8 @@ pub struct Described {
     pub assignment_epoch: i32,
     /// Its internal topics have their partition counts, if the source topics determine them.
     pub topology: Topology,
+    /// See [`super::Description`].
+    pub description: Option<Bytes>,
     pub members: Vec<DescribedMember>,
     /// The statuses that a heartbeat would get now. Kafka's response has no such field.
     pub statuses: Vec<Status>,
@@ -121,6 +137,8 @@ pub struct DescribedMember {
     /// Includes the tasks that the member has yet to revoke.
     pub assignment: Assignment,
     pub target: Assignment,
+    pub offsets: Arc<TaskOffsets>,
+    pub end_offsets: Arc<TaskOffsets>,
 }
 
 /// What a member has reported about itself. Each thread of an application is a member.
@@ -135,6 +153,17 @@ pub struct Profile {
     pub process: String,
     pub endpoint: Option<Endpoint>,
     pub tags: Vec<(String, String)>,
+    /// Only a member that has sent task offsets gets warm-up tasks.
+    pub reports_offsets: bool,
+}
+
+impl Profile {
+    pub(super) fn tag(&self, key: &str) -> Option<&str> {
+        self.tags
+            .iter()
+            .find(|(found, _)| found == key)
+            .map(|(_, value)| value.as_str())
+    }
 }
 
 impl Heartbeat {
@@ -181,10 +210,13 @@ impl Heartbeat {
             "only a joining member may send a topology"
         } else if lists_sent != 0 && lists_sent != lists.len() {
             "a member must send all three lists of tasks, or none"
-        } else if has_tasks(&self.warmup) {
-            "warm-up tasks are not supported"
-        } else if self.has_task_offsets {
-            "task offsets are not supported"
+        } else if self
+            .offsets
+            .iter()
+            .chain(&self.end_offsets)
+            .any(|it| it.len() as i64 > TASKS_MAX)
+        {
+            "a member may report the offsets of at most 20,000 tasks"
         } else if self.topology.as_ref().is_some_and(Topology::has_patterns) {
             "patterns for source topics are not supported: name the topics, or use group.protocol=classic"
         } else {

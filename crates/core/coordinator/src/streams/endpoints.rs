@@ -52,7 +52,7 @@ pub(super) fn list(group: &Group, layout: &Layout) -> Vec<EndpointPartitions> {
         for (task, grant) in &member.progress.assigned {
             let partitions = match grant.role() {
                 Role::Active => &mut entry.active,
-                Role::Standby => &mut entry.standby,
+                Role::Standby | Role::Warmup => &mut entry.standby,
             };
             let inputs = parts.get(&*task.subtopology).into_iter().flat_map(|part| part.inputs());
             // A subtopology's smaller inputs lack the partitions of its last tasks.

@@ -7,12 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use klamm_types::{Moment, Timestamp};
 
 use super::endpoints;
 use super::layout::Layout;
 use super::member::{Member, Progress, Target, Task};
 use super::record::{Epoch, Record};
+use super::report::Report;
 use super::topology::Topology;
 use crate::call::milliseconds;
 use crate::consumer::group::FIRST_GROUP_EPOCH;
@@ -37,6 +39,7 @@ pub enum Transient {
     Arm(String, Timer, Moment),
     Disarm(String, Timer),
     LaidOut(Arc<Layout>),
+    Reported(String, Arc<Report>),
     /// All members have reached the newest targets.
     Settled,
 }
@@ -46,12 +49,14 @@ pub enum Transient {
 pub struct Group {
     pub(super) stored: Epoch,
     pub(super) topology: Arc<Topology>,
+    pub(super) description: Option<Bytes>,
     /// The subtopology that reads each topic.
     pub(super) readers: Arc<BTreeMap<String, Arc<str>>>,
     pub(super) target_epoch: i32,
     pub(super) target_timestamp: i64,
     pub(super) members: BTreeMap<Arc<str>, Arc<Member>>,
     pub(super) targets: BTreeMap<Arc<str>, Arc<Target>>,
+    pub(super) reports: BTreeMap<Arc<str>, Arc<Report>>,
     pub(super) index: Index,
     pub(super) timers: Arc<Timers<Timer>>,
     /// `None` in an empty group, and until the first heartbeat reaches this coordinator.
@@ -94,6 +99,9 @@ pub(crate) fn apply_transient(group: &mut Option<AnyGroup>, change: &Transient) 
         Transient::Arm(member, timer, until) => Arc::make_mut(&mut group.timers).arm(member, *timer, *until),
         Transient::Disarm(member, timer) => Arc::make_mut(&mut group.timers).disarm(member, *timer),
         Transient::LaidOut(layout) => group.layout = (!group.is_empty()).then(|| layout.clone()),
+        Transient::Reported(member, report) => {
+            group.reports.insert(Arc::from(member.as_str()), report.clone());
+        }
         Transient::Settled => group.unstable_since = None,
     }
 }
@@ -103,12 +111,14 @@ impl Default for Group {
         Group {
             stored: Epoch::default(),
             topology: Arc::default(),
+            description: None,
             readers: Arc::default(),
             // Members wait in this epoch for the first targets, because epoch 0 means joining.
             target_epoch: FIRST_GROUP_EPOCH,
             target_timestamp: 0,
             members: BTreeMap::new(),
             targets: BTreeMap::new(),
+            reports: BTreeMap::new(),
             index: Index::default(),
             timers: Arc::default(),
             layout: None,
@@ -205,8 +215,13 @@ impl Group {
     /// The records that delete a group without members.
     pub(crate) fn tombstones(&self, name: &str) -> Vec<crate::Record> {
         let targets = self.targets.keys().map(|id| Record::Target(id.to_string(), None));
+        let description = self.description.iter().map(|_| Record::Description(None));
         let rest = [Record::TargetEpoch(None), Record::Topology(None), Record::Epoch(None)];
-        targets.chain(rest).map(|record| record.of(name)).collect()
+        targets
+            .chain(description)
+            .chain(rest)
+            .map(|record| record.of(name))
+            .collect()
     }
 
     /// Checks what must hold after every change of a loaded group.
@@ -237,8 +252,13 @@ impl Group {
                 self.index
             ));
         }
-        if let Some(id) = self.targets.keys().find(|&id| !self.members.contains_key(id)) {
-            return Err(format!("{id} has a target, but is no member"));
+        if let Some(id) = self
+            .targets
+            .keys()
+            .chain(self.reports.keys())
+            .find(|&id| !self.members.contains_key(id))
+        {
+            return Err(format!("{id} has a target or a report, but is no member"));
         }
         if self.target_epoch > self.stored.epoch {
             return Err(format!(
@@ -258,6 +278,8 @@ impl Group {
                 }
             }
             Record::Topology(value) => self.set_topology(value.clone().unwrap_or_default()),
+            // A copy frees the buffer from which the record was read.
+            Record::Description(value) => self.description = value.as_deref().map(Bytes::copy_from_slice),
             Record::TargetEpoch(value) => {
                 self.target_epoch = value.as_ref().map_or(FIRST_GROUP_EPOCH, |value| value.epoch);
                 self.target_timestamp = value.as_ref().map_or(0, |value| value.timestamp);
@@ -303,6 +325,7 @@ impl Group {
         if let Some((id, former)) = self.members.remove_entry(id) {
             self.index.replace(&id, [Some(&former), None], self.target_epoch);
             Arc::make_mut(&mut self.timers).forget(&id);
+            self.reports.remove(&id);
         }
         if self.is_empty() {
             (self.timers, self.layout, self.unstable_since) = (Arc::default(), None, None);

@@ -1,6 +1,7 @@
 //! StreamsGroupHeartbeat: checks the member, takes over what it reports, and answers with its next step.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use klamm_types::ErrorCode;
 
@@ -9,7 +10,7 @@ use super::group::{Group, Timer, Transient};
 use super::layout::Layout;
 use super::member::{Member, Progress, Task};
 use super::record::Record;
-use super::{Refusal, current, endpoints, existing, join, leave, put, queries, reconcile, targets, write};
+use super::{Refusal, current, endpoints, existing, join, leave, put, queries, reconcile, report, targets, write};
 use crate::call::{CallId, milliseconds};
 use crate::consumer::member::MemberState;
 use crate::consumer::{paced_interval, unknown_member};
@@ -33,8 +34,10 @@ pub(crate) fn heartbeat(draft: &mut Draft<'_>, id: CallId, call: &Heartbeat) {
 fn beat(draft: &mut Draft<'_>, call: &Heartbeat) -> Result<HeartbeatReply, Refusal> {
     let cause = match &call.topology {
         Some(topology) => join::join(draft, call, topology)?,
-        None => stay(draft, call).map(|()| None)?,
+        None => stay(draft, call)?,
     };
+    let needs_description = report::update(draft, call);
+    let cause = cause.or_else(|| report::ended_warmup(current(draft), &call.member));
     let layout = targets::refresh(draft, cause);
     targets::store_shutdown(draft, call.requests_shutdown.then_some(&call.member));
     targets::update(draft, &layout);
@@ -45,7 +48,10 @@ fn beat(draft: &mut Draft<'_>, call: &Heartbeat) -> Result<HeartbeatReply, Refus
     end_rebalance(draft);
     let until = draft.at.moment + draft.settings.streams_session_timeout;
     put(draft, Transient::Arm(call.member.clone(), Timer::Session, until));
-    Ok(reply)
+    Ok(HeartbeatReply {
+        needs_description,
+        ..reply
+    })
 }
 
 fn member(draft: &mut Draft<'_>, id: &str) -> Result<Arc<Member>, Refusal> {
@@ -75,8 +81,9 @@ pub(super) fn sender<'a>(group: &'a Group, call: &Heartbeat) -> Result<&'a Membe
     }
 }
 
-/// Checks the heartbeat of a member that has already joined, and stores its changed fields.
-fn stay(draft: &mut Draft<'_>, call: &Heartbeat) -> Result<(), Refusal> {
+/// Checks the heartbeat of a member that has already joined, and stores its changed fields. Returns the cause of a
+/// rebalance, if the changes need one.
+fn stay(draft: &mut Draft<'_>, call: &Heartbeat) -> Result<Option<String>, Refusal> {
     let group = existing(draft)?;
     let Member { profile, progress } = sender(group, call)?;
     check_epoch(progress, call)?;
@@ -97,12 +104,14 @@ fn stay(draft: &mut Draft<'_>, call: &Heartbeat) -> Result<(), Refusal> {
         },
         endpoint: call.endpoint.clone().or_else(|| profile.endpoint.clone()),
         tags: call.tags.as_ref().unwrap_or(&profile.tags).clone(),
+        reports_offsets: profile.reports_offsets || call.offsets.is_some(),
         ..profile.clone()
     };
+    let has_moved = !targets::is_same_place(draft.settings, profile, &updated);
     if updated != *profile {
         write(draft, Record::Profile(call.member.clone(), Some(updated)));
     }
-    Ok(())
+    Ok(has_moved.then(|| format!("the tags of member {} changed", call.member)))
 }
 
 /// A member may be one epoch behind, because a response can get lost, unless it runs tasks that are not assigned to it.
@@ -130,9 +139,9 @@ fn check_epoch(progress: &Progress, call: &Heartbeat) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
 }
 
-/// The tasks that the heartbeat reports, in both roles.
+/// The tasks that the heartbeat reports, in all roles.
 fn running(call: &Heartbeat) -> impl Iterator<Item = <&TaskIds as IntoIterator>::Item> {
-    call.active.iter().chain(&call.standby).flatten()
+    call.active.iter().chain(&call.standby).chain(&call.warmup).flatten()
 }
 
 fn step(draft: &mut Draft<'_>, call: &Heartbeat, member: &Member) {
@@ -158,7 +167,10 @@ fn step(draft: &mut Draft<'_>, call: &Heartbeat, member: &Member) {
 fn reply(draft: &mut Draft<'_>, call: &Heartbeat, layout: &Layout, [before, after]: [&Progress; 2]) -> HeartbeatReply {
     let (settings, now) = (draft.settings, draft.at.moment);
     let group = current(draft);
-    let statuses = queries::statuses(group, layout, Some(&call.member));
+    let mut statuses = queries::statuses(group, layout, Some(&call.member));
+    if call.version >= 1 {
+        statuses.extend(queries::missing_tags(group, &call.member, &settings.streams.rack_tags));
+    }
     let longest = settings.streams_heartbeat_interval;
     let paced = |rests| paced_interval(settings, longest, group.members.len(), rests, now.since(group.moved));
     // Java fails if source topics are missing for two intervals.
@@ -174,9 +186,13 @@ fn reply(draft: &mut Draft<'_>, call: &Heartbeat, layout: &Layout, [before, afte
     let tells = call.member_epoch == 0 || is_stale;
     let assignment = (tells || call.active.is_some()).then(|| Assignment::of_grants(&after.assigned));
     let endpoints_epoch = endpoints::epoch(group, layout);
+    let in_ms = |interval: Duration| i32::try_from(interval.as_millis()).unwrap_or(i32::MAX);
     HeartbeatReply {
         member_epoch: after.epoch,
-        interval_ms: i32::try_from(interval.as_millis()).unwrap_or(i32::MAX),
+        interval_ms: in_ms(interval),
+        task_offset_interval_ms: in_ms(report::interval(settings, &after.assigned)),
+        acceptable_recovery_lag: settings.streams.acceptable_recovery_lag,
+        needs_description: false,
         statuses,
         // After a failed request, Java reports its tasks again. Other tasks show that it has missed a response.
         assignment: assignment.filter(|assignment| tells || !is_reported(call, assignment)),
@@ -191,7 +207,9 @@ fn is_reported(call: &Heartbeat, assignment: &Assignment) -> bool {
         let reported = reported.iter().flatten();
         reported.filter(|(_, partitions)| !partitions.is_empty()).eq(assigned)
     };
-    equals(&call.active, &assignment.active) && equals(&call.standby, &assignment.standby)
+    equals(&call.active, &assignment.active)
+        && equals(&call.standby, &assignment.standby)
+        && equals(&call.warmup, &assignment.warmup)
 }
 
 fn end_rebalance(draft: &mut Draft<'_>) {

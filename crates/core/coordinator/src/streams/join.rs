@@ -7,7 +7,7 @@ use super::group::{Timer, Transient};
 use super::member::Target;
 use super::record::Record;
 use super::topology::Topology;
-use super::{Refusal, current, existing, leave, put, write};
+use super::{Refusal, current, existing, leave, put, targets, write};
 use crate::draft::Draft;
 use crate::group::Group as AnyGroup;
 use crate::history::{Happened, Removal};
@@ -31,7 +31,7 @@ pub(super) fn join(draft: &mut Draft<'_>, call: &Heartbeat, topology: &Topology)
         }
         Some((_, (bearer, member))) => {
             let target = group.targets.get(bearer).map(|target| Target::clone(target));
-            Some((bearer.to_owned(), member.profile.process.clone(), target))
+            Some((bearer.to_owned(), member.profile.clone(), target))
         }
         None => None,
     };
@@ -41,12 +41,15 @@ pub(super) fn join(draft: &mut Draft<'_>, call: &Heartbeat, topology: &Topology)
         return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
     }
     let profile = profile_of(call, topology);
-    let former_process = match (&known, &predecessor) {
-        (Some(known), None) => Some(&known.process),
-        (None, Some((_, process, _))) => Some(process),
+    let former = match (&known, &predecessor) {
+        (Some(former), None) | (None, Some((_, former, _))) => Some(former),
         _ => None,
     };
-    let cause = (former_process != Some(&profile.process)).then(|| format!("member {id} joined"));
+    let keeps_target = former.is_some_and(|former| {
+        // An older client could not finish the warm-ups in the target.
+        targets::is_same_place(settings, former, &profile) && (profile.reports_offsets || !former.reports_offsets)
+    });
+    let cause = (!keeps_target).then(|| format!("member {id} joined"));
     if known.as_ref() != Some(&profile) {
         write(draft, Record::Profile(id.clone(), Some(profile)));
     }
@@ -94,6 +97,10 @@ fn claim_name(draft: &mut Draft<'_>) -> Result<(), Refusal> {
 /// topology if the application has stopped.
 fn adopt(draft: &mut Draft<'_>, topology: &Topology) -> Result<(), Refusal> {
     if let Ok(group) = existing(draft) {
+        // The next release may have other processors, and may send no description.
+        if !group.is_running() && group.description.is_some() {
+            write(draft, Record::Description(None));
+        }
         if group.topology.is_same_as(topology) {
             return Ok(());
         }
@@ -122,5 +129,6 @@ fn profile_of(call: &Heartbeat, topology: &Topology) -> Profile {
         process: call.process.clone().unwrap_or_default(),
         endpoint: call.endpoint.clone(),
         tags: call.tags.clone().unwrap_or_default(),
+        reports_offsets: call.offsets.is_some(),
     }
 }

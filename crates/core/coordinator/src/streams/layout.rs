@@ -14,7 +14,7 @@ use crate::fnv::Fnv;
 use crate::topics::Topics;
 
 /// Limit for the active tasks of a group.
-const TASKS_MAX: i64 = 20_000;
+pub(super) const TASKS_MAX: i64 = 20_000;
 /// A status names at most this many topics.
 const NAMES_MAX: usize = 10;
 

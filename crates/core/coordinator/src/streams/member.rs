@@ -16,6 +16,8 @@ pub struct Task {
 pub enum Role {
     Active,
     Standby,
+    /// A copy that becomes active once it has caught up.
+    Warmup,
 }
 
 /// The tasks that a member should run.
@@ -27,6 +29,7 @@ pub enum Grant {
     /// With the member epoch in which the task became active here. Commits from that epoch on are valid.
     Active(i32),
     Standby,
+    Warmup,
 }
 
 pub type Grants = BTreeMap<Task, Grant>;
@@ -54,6 +57,7 @@ impl Grant {
         match self {
             Grant::Active(_) => Role::Active,
             Grant::Standby => Role::Standby,
+            Grant::Warmup => Role::Warmup,
         }
     }
 }
@@ -93,6 +97,7 @@ impl Assignment {
             let list = match role {
                 Role::Active => &mut assignment.active,
                 Role::Standby => &mut assignment.standby,
+                Role::Warmup => &mut assignment.warmup,
             };
             let partitions = list.entry(task.subtopology.to_string()).or_default();
             partitions.insert(task.partition);

@@ -10,10 +10,12 @@
 //! * `group`, `member`: the state, and how records change it;
 //! * `heartbeat`, `join`, `leave`, `queries`: the handlers;
 //! * `layout`: partition counts and missing topics; `targets`, `assignor`: which member should run which task;
-//! * `reconcile`: a member's way to its target; `endpoints`: where interactive queries go.
+//! * `reconcile`: a member's way to its target; `endpoints`: where interactive queries go;
+//! * `report`: the members' task offsets, and when a warm-up ends; `description`: the processors, for tools.
 
 mod assignor;
 mod call;
+mod description;
 mod endpoints;
 mod group;
 mod heartbeat;
@@ -24,6 +26,7 @@ mod member;
 mod queries;
 mod reconcile;
 mod record;
+mod report;
 mod size;
 mod targets;
 #[cfg(test)]
@@ -38,12 +41,15 @@ use crate::group::Group as AnyGroup;
 pub use crate::consumer::Refusal;
 pub use call::{
     Assignment, Described, DescribedMember, Endpoint, EndpointPartitions, Heartbeat, HeartbeatReply, Profile, Status,
-    StatusCode, TaskIds,
+    StatusCode, TaskIds, TaskOffsets,
 };
+pub use description::Description;
+pub(crate) use description::store;
 pub use group::{Group, Transient};
 pub(crate) use group::{apply_record, apply_transient};
 pub(crate) use heartbeat::heartbeat;
 pub(crate) use leave::tick;
+pub use member::Task;
 pub(crate) use queries::describe;
 pub use record::Record;
 pub(crate) use record::{decode, has_type};

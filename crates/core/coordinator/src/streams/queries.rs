@@ -40,6 +40,20 @@ pub(super) fn statuses(group: &Group, layout: &Layout, member: Option<&str>) -> 
         .collect()
 }
 
+/// Warns a member that lacks some of the tags by which the group places its standbys.
+pub(super) fn missing_tags(group: &Group, member: &str, keys: &[String]) -> Option<Status> {
+    let profile = &group.members.get(member)?.profile;
+    let missing = keys.iter().filter(|key| profile.tag(key).is_none());
+    let missing: Vec<String> = missing.map(|key| format!("client.tag.{key}")).collect();
+    (!missing.is_empty()).then(|| Status {
+        code: StatusCode::MissingClientTags,
+        detail: format!(
+            "The group places standby tasks by tags that this instance lacks: set {}.",
+            missing.join(", ")
+        ),
+    })
+}
+
 /// StreamsGroupDescribe. It needs no earlier heartbeat to this coordinator.
 pub(crate) fn describe(draft: &mut Draft<'_>, id: CallId) {
     let result = existing(draft).map(|group| described(group, draft.topics));
@@ -64,12 +78,19 @@ fn described(group: &Group, topics: &Topics) -> Described {
             .get(id)
             .map(|it| Assignment::of_target(it))
             .unwrap_or_default(),
+        offsets: group.reports.get(id).map(|it| it.offsets.clone()).unwrap_or_default(),
+        end_offsets: group
+            .reports
+            .get(id)
+            .map(|it| it.end_offsets.clone())
+            .unwrap_or_default(),
     });
     Described {
         state: group.state(),
         epoch: group.stored.epoch,
         assignment_epoch: group.target_epoch,
         topology,
+        description: group.description.clone(),
         members: members.collect(),
         statuses: if group.is_empty() {
             Vec::new()

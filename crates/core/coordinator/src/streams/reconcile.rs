@@ -2,7 +2,7 @@
 //!
 //! A task becomes active on a member only after its former owner has released it. The threads of a process share a
 //! state directory, so a member gets a task in any role only after the other threads have released their copies. A
-//! standby is promoted in place, so that an in-memory store keeps its contents.
+//! standby or warm-up task changes its role in place, so that an in-memory store keeps its contents.
 
 use klamm_types::planted::{Bug, is_planted};
 
@@ -20,7 +20,7 @@ pub(super) fn next(group: &Group, call: &Heartbeat, from: &Progress) -> Option<P
     let target = group.targets.get(call.member.as_str());
     let stays = |(task, grant): &(Task, Grant)| match target.and_then(|target| target.get(task)) {
         Some(Role::Active) => true,
-        Some(Role::Standby) => *grant == Grant::Standby,
+        Some(Role::Standby | Role::Warmup) => grant.role() != Role::Active,
         None => false,
     };
     let (mut assigned, pending): (Grants, Grants) = from.assigned.clone().into_iter().partition(stays);
@@ -39,11 +39,14 @@ pub(super) fn next(group: &Group, call: &Heartbeat, from: &Progress) -> Option<P
         }
         if is_blocked(group, &call.member, task, role) {
             state = MemberState::Unreleased;
-        } else if role == Role::Active {
-            assigned.insert(task.clone(), Grant::Active(epoch));
-        } else {
-            assigned.insert(task.clone(), Grant::Standby);
+            continue;
         }
+        let grant = match role {
+            Role::Active => Grant::Active(epoch),
+            Role::Standby => Grant::Standby,
+            Role::Warmup => Grant::Warmup,
+        };
+        assigned.insert(task.clone(), grant);
     }
     let after = Progress {
         epoch,
@@ -75,5 +78,6 @@ fn may_run(call: &Heartbeat, task: &Task) -> bool {
         let partitions = list.get(&*task.subtopology);
         partitions.is_some_and(|partitions| partitions.contains(&task.partition))
     };
-    call.active.as_ref().is_none_or(contains) || call.standby.as_ref().is_none_or(contains)
+    let lists = [&call.active, &call.standby, &call.warmup];
+    lists.iter().any(|list| list.as_ref().is_none_or(contains))
 }

@@ -1,4 +1,4 @@
-//! The records of streams groups, to and from bytes. They have Kafka's format.
+//! The records of streams groups, to and from bytes. All but the description have Kafka's format.
 
 mod topology;
 
@@ -8,7 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use klamm_wire::{
     EncodeError, RecordKey, StreamsGroupCurrentMemberAssignmentKey as ProgressKey,
-    StreamsGroupCurrentMemberAssignmentValue as ProgressValue, StreamsGroupMemberMetadataKey as ProfileKey,
+    StreamsGroupCurrentMemberAssignmentValue as ProgressValue, StreamsGroupDescriptionKey as DescriptionKey,
+    StreamsGroupDescriptionValue as DescriptionValue, StreamsGroupMemberMetadataKey as ProfileKey,
     StreamsGroupMemberMetadataValue as ProfileValue, StreamsGroupMetadataKey as EpochKey,
     StreamsGroupMetadataValue as EpochValue, StreamsGroupTargetAssignmentMemberKey as TargetKey,
     StreamsGroupTargetAssignmentMemberValue as TargetValue, StreamsGroupTargetAssignmentMetadataKey as TargetEpochKey,
@@ -28,6 +29,8 @@ use crate::record::{ConsumerTargetEpoch, Unreadable, decoded, encoded};
 
 const VERSION: i16 = 0;
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
+const WARMUP_REPLICAS: &str = "num.warmup.replicas";
+const RACK_TAGS: &str = "rack.aware.assignment.tags";
 /// The validated topology epoch of a group that is not ready.
 pub(super) const NOT_VALIDATED: i32 = -1;
 
@@ -46,6 +49,8 @@ pub enum Record {
     Progress(String, Option<Progress>),
     /// Type 23.
     Topology(Option<Topology>),
+    /// Type 10005.
+    Description(Option<Bytes>),
 }
 
 /// The group's epoch, and the inputs that the epoch is based on.
@@ -55,6 +60,8 @@ pub struct Epoch {
     pub metadata_hash: i64,
     pub validated_topology_epoch: i32,
     pub standby_replicas: Option<usize>,
+    pub warmup_replicas: usize,
+    pub rack_tags: Vec<String>,
     /// Kafka does not store this field.
     pub shutdown_requested_by: Option<String>,
 }
@@ -66,6 +73,8 @@ impl Default for Epoch {
             metadata_hash: 0,
             validated_topology_epoch: NOT_VALIDATED,
             standby_replicas: None,
+            warmup_replicas: 0,
+            rack_tags: Vec::new(),
             shutdown_requested_by: None,
         }
     }
@@ -86,6 +95,7 @@ impl Record {
                 | Record::Target(_, None)
                 | Record::Progress(_, None)
                 | Record::Topology(None)
+                | Record::Description(None)
         )
     }
 
@@ -93,9 +103,8 @@ impl Record {
         let version = Some(VERSION);
         match self {
             Record::Epoch(value) => {
-                let standbys = value.as_ref().and_then(|value| value.standby_replicas);
-                let standbys = standbys.map(|count| count.to_string());
-                let value = value.as_ref().map(|value| epoch_value(value, standbys.as_deref()));
+                let configs = value.as_ref().map(assignment_configs).unwrap_or_default();
+                let value = value.as_ref().map(|value| epoch_value(value, &configs));
                 encoded(&EpochKey { group_id }, value.zip(version))
             }
             Record::Profile(member_id, value) => {
@@ -117,6 +126,10 @@ impl Record {
                 let value = value.as_ref().map(progress_value);
                 encoded(&ProgressKey { group_id, member_id }, value.zip(version))
             }
+            Record::Description(value) => {
+                let value = value.clone().map(|description| DescriptionValue { description });
+                encoded(&DescriptionKey { group_id }, value.zip(version))
+            }
             Record::Topology(value) => {
                 let value = value.as_ref().map(topology::to_value);
                 encoded(&TopologyKey { group_id }, value.zip(version))
@@ -127,7 +140,7 @@ impl Record {
 
 /// Whether the record type belongs to streams groups.
 pub(crate) fn has_type(kind: i16) -> bool {
-    kind == EpochKey::TYPE || (ProfileKey::TYPE..=TopologyKey::TYPE).contains(&kind)
+    kind == EpochKey::TYPE || kind == DescriptionKey::TYPE || (ProfileKey::TYPE..=TopologyKey::TYPE).contains(&kind)
 }
 
 pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<crate::Record, Unreadable> {
@@ -160,29 +173,58 @@ pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<crate::Record
             let key: TopologyKey<'_> = decode_record_key(key)?;
             Record::Topology(decoded(value, topology::from_value)?).of(key.group_id)
         }
+        DescriptionKey::TYPE => {
+            let key: DescriptionKey<'_> = decode_record_key(key)?;
+            Record::Description(decoded(value, |value: DescriptionValue| value.description)?).of(key.group_id)
+        }
         unknown => return Err(Unreadable::UnknownType(unknown)),
     })
 }
 
-fn epoch_value<'a>(epoch: &'a Epoch, standby_replicas: Option<&'a str>) -> EpochValue<'a> {
-    let key = STANDBY_REPLICAS;
+/// Leaves out the features that are off, so that the record stays the same as in earlier versions.
+fn assignment_configs(epoch: &Epoch) -> Vec<(&'static str, String)> {
+    let standbys = epoch
+        .standby_replicas
+        .map(|count| (STANDBY_REPLICAS, count.to_string()));
+    let warmups = (epoch.warmup_replicas > 0).then(|| (WARMUP_REPLICAS, epoch.warmup_replicas.to_string()));
+    let tags = (!epoch.rack_tags.is_empty()).then(|| (RACK_TAGS, epoch.rack_tags.join(",")));
+    [standbys, warmups, tags].into_iter().flatten().collect()
+}
+
+fn epoch_value<'a>(epoch: &'a Epoch, configs: &'a [(&str, String)]) -> EpochValue<'a> {
+    let pairs = configs
+        .iter()
+        .map(|(key, value)| epoch_parts::LastAssignmentConfig { key, value });
     EpochValue {
         epoch: epoch.epoch,
         metadata_hash: epoch.metadata_hash,
         validated_topology_epoch: epoch.validated_topology_epoch,
-        last_assignment_configs: standby_replicas.map(|value| vec![epoch_parts::LastAssignmentConfig { key, value }]),
+        last_assignment_configs: (!configs.is_empty()).then(|| pairs.collect()),
         shutdown_requested_by: epoch.shutdown_requested_by.as_deref(),
+        ..EpochValue::default()
     }
 }
 
 fn epoch(value: EpochValue<'_>) -> Epoch {
-    let mut configs = value.last_assignment_configs.iter().flatten();
-    let standby_replicas = configs.find(|config| config.key == STANDBY_REPLICAS);
+    let configs = value.last_assignment_configs.unwrap_or_default();
+    let config = |key: &str| {
+        configs
+            .iter()
+            .find(|config| config.key == key)
+            .map(|config| config.value)
+    };
+    let number = |key: &str| config(key)?.parse().ok();
     Epoch {
         epoch: value.epoch,
         metadata_hash: value.metadata_hash,
         validated_topology_epoch: value.validated_topology_epoch,
-        standby_replicas: standby_replicas.and_then(|config| config.value.parse().ok()),
+        standby_replicas: number(STANDBY_REPLICAS),
+        warmup_replicas: number(WARMUP_REPLICAS).unwrap_or(0),
+        rack_tags: config(RACK_TAGS)
+            .unwrap_or("")
+            .split_terminator(',')
+            .map(str::to_owned)
+            .collect(),
         shutdown_requested_by: value.shutdown_requested_by.map(str::to_owned),
     }
 }
@@ -201,6 +243,7 @@ fn profile_value(profile: &Profile) -> ProfileValue<'_> {
             host: &endpoint.host,
             port: endpoint.port,
         }),
+        reports_offsets: profile.reports_offsets,
         client_tags: tags
             .map(|(key, value)| profile_parts::KeyValue { key, value })
             .collect(),
@@ -223,6 +266,7 @@ fn profile(value: ProfileValue<'_>) -> Profile {
             host: endpoint.host.to_owned(),
             port: endpoint.port,
         }),
+        reports_offsets: value.reports_offsets,
         tags: tags.map(|tag| (tag.key.to_owned(), tag.value.to_owned())).collect(),
     }
 }
@@ -247,13 +291,17 @@ fn target_value(target: &Target) -> TargetValue<'_> {
     TargetValue {
         active_tasks: list(Role::Active),
         standby_tasks: list(Role::Standby),
-        warmup_tasks: Vec::new(),
+        warmup_tasks: list(Role::Warmup),
     }
 }
 
 fn target(value: TargetValue<'_>) -> Target {
     let mut target = Target::new();
-    for (lists, role) in [(value.standby_tasks, Role::Standby), (value.active_tasks, Role::Active)] {
+    for (lists, role) in [
+        (value.warmup_tasks, Role::Warmup),
+        (value.standby_tasks, Role::Standby),
+        (value.active_tasks, Role::Active),
+    ] {
         for list in lists {
             target.extend(tasks(list.subtopology_id, list.partitions).map(|task| (task, role)));
         }
@@ -269,10 +317,10 @@ fn progress_value(progress: &Progress) -> ProgressValue<'_> {
         state: progress.state.number().wrapping_add(1),
         active_tasks: grant_lists(&progress.assigned, Role::Active),
         standby_tasks: grant_lists(&progress.assigned, Role::Standby),
-        warmup_tasks: Vec::new(),
+        warmup_tasks: grant_lists(&progress.assigned, Role::Warmup),
         active_tasks_pending_revocation: grant_lists(&progress.pending, Role::Active),
         standby_tasks_pending_revocation: grant_lists(&progress.pending, Role::Standby),
-        warmup_tasks_pending_revocation: Vec::new(),
+        warmup_tasks_pending_revocation: grant_lists(&progress.pending, Role::Warmup),
     }
 }
 
@@ -295,10 +343,12 @@ fn grant_lists(grants: &Grants, role: Role) -> Vec<progress_parts::TaskIds<'_>> 
 }
 
 fn progress(value: ProgressValue<'_>) -> Progress {
-    let grants = |active: Vec<progress_parts::TaskIds<'_>>, standby: Vec<progress_parts::TaskIds<'_>>| {
+    let grants = |[active, standby, warmup]: [Vec<progress_parts::TaskIds<'_>>; 3]| {
         let mut grants = Grants::new();
-        for list in standby {
-            grants.extend(tasks(list.subtopology_id, list.partitions).map(|task| (task, Grant::Standby)));
+        for (lists, grant) in [(warmup, Grant::Warmup), (standby, Grant::Standby)] {
+            for list in lists {
+                grants.extend(tasks(list.subtopology_id, list.partitions).map(|task| (task, grant)));
+            }
         }
         for list in active {
             // Before Kafka 4.2 a task had no epoch of its own.
@@ -312,11 +362,12 @@ fn progress(value: ProgressValue<'_>) -> Progress {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         state: MemberState::from_number(value.state.wrapping_sub(1)),
-        assigned: grants(value.active_tasks, value.standby_tasks),
-        pending: grants(
+        assigned: grants([value.active_tasks, value.standby_tasks, value.warmup_tasks]),
+        pending: grants([
             value.active_tasks_pending_revocation,
             value.standby_tasks_pending_revocation,
-        ),
+            value.warmup_tasks_pending_revocation,
+        ]),
     }
 }
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::layout::Layout;
 use super::member::{Member, Target, Task};
-use super::{Group, InternalTopic, Record, Subtopology};
+use super::report::Report;
+use super::{Group, InternalTopic, Record, Subtopology, TaskOffsets};
 use crate::memory::groups::Part;
 use crate::memory::sizes::{client, entry, heap, list, map, optional, pairs, text, texts};
 
@@ -17,7 +18,7 @@ pub(crate) fn touched(record: &Record) -> Part<'_> {
     match record {
         Record::Profile(id, Some(_)) | Record::Target(id, _) | Record::Progress(id, _) => Part::Member(id),
         Record::TargetEpoch(_) => Part::Nothing,
-        Record::Epoch(Some(_)) | Record::Topology(_) => Part::Common,
+        Record::Epoch(Some(_)) | Record::Topology(_) | Record::Description(_) => Part::Common,
         // The layout goes with the last member.
         Record::Profile(_, None) | Record::Epoch(None) => Part::Whole,
     }
@@ -30,11 +31,14 @@ impl Group {
             Part::Member(id) => {
                 self.members.get(id).map_or(0, |found| member(id, found))
                     + self.targets.get(id).map_or(0, |found| target(id, found))
+                    + self.reports.get(id).map_or(0, |found| report(id, found))
             }
             Part::Common => {
                 TREES_BYTES
                     + optional(self.stored.shutdown_requested_by.as_ref())
                     + list(&self.topology.subtopologies, subtopology)
+                    + texts(&self.stored.rack_tags)
+                    + self.description.as_ref().map_or(0, |encoded| heap(encoded.len()))
                     + map(&self.readers)
                     + self.readers.keys().map(|topic| text(topic)).sum::<usize>()
                     + self.layout.as_deref().map_or(0, layout)
@@ -42,7 +46,8 @@ impl Group {
             Part::Whole => {
                 let members = self.members.iter().map(|(id, found)| member(id, found));
                 let targets = self.targets.iter().map(|(id, found)| target(id, found));
-                self.bytes(Part::Common) + members.chain(targets).sum::<usize>()
+                let reports = self.reports.iter().map(|(id, found)| report(id, found));
+                self.bytes(Part::Common) + members.chain(targets).chain(reports).sum::<usize>()
             }
         }
     }
@@ -68,6 +73,16 @@ fn member(id: &str, member: &Member) -> usize {
 
 fn target(id: &str, target: &Target) -> usize {
     entry::<(Arc<str>, Arc<Target>)>() + text(id) + map(target)
+}
+
+fn report(id: &str, report: &Report) -> usize {
+    let offsets = |offsets: &TaskOffsets| heap(size_of::<TaskOffsets>()) + map(offsets);
+    entry::<(Arc<str>, Arc<Report>)>()
+        + text(id)
+        + heap(size_of::<Report>())
+        + offsets(&report.offsets)
+        + offsets(&report.end_offsets)
+        + map(&report.warmups)
 }
 
 fn subtopology(part: &Subtopology) -> usize {

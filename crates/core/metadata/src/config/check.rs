@@ -11,6 +11,8 @@ use super::{OffsetReset, group_setting, suggest};
 
 /// The longest value of a broker setting.
 const BROKER_VALUE_BYTES_MAX: usize = 4096;
+const TAG_KEYS_MAX: usize = 5;
+const TAG_KEY_CHARACTERS_MAX: usize = 20;
 
 /// Why a setting is refused. Clients get INVALID_CONFIG for all of these.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -155,6 +157,7 @@ fn check_value(name: &str, kind: Kind, bounds: Bounds, value: &str) -> Result<St
         Kind::Double => fraction(value, bounds).then(|| value.to_string()),
         Kind::String if bounds == Bounds::LogFilter => value.split(',').all(is_directive).then(|| value.to_string()),
         Kind::String => is_accepted_text(value, bounds).then(|| value.to_string()),
+        Kind::List if bounds == Bounds::TagKeys => tag_keys(value),
         Kind::List => list(value, bounds),
     };
     checked.ok_or_else(|| SettingError::BadValue {
@@ -162,6 +165,15 @@ fn check_value(name: &str, kind: Kind, bounds: Bounds, value: &str) -> Result<St
         value: value.chars().take(100).collect(),
         expected: bounds.accepted(kind),
     })
+}
+
+fn tag_keys(value: &str) -> Option<String> {
+    let keys: Vec<&str> = value.split(',').map(str::trim).collect();
+    let valid = keys
+        .iter()
+        .filter(|key| (1..=TAG_KEY_CHARACTERS_MAX).contains(&key.chars().count()));
+    let fits = keys.len() <= TAG_KEYS_MAX && BTreeSet::from_iter(valid).len() == keys.len();
+    (fits || value.is_empty()).then(|| keys.join(","))
 }
 
 fn integer(value: &str, bounds: Bounds) -> Option<i64> {

@@ -2,9 +2,9 @@
 
 use super::backoff;
 use super::demotion::{ACTIONS, DEMOTED, DEMOTION_LAG, SLOW_BROKER_ACTION};
-use super::group_table::{BACKOFFS, DELIVERY_COUNTS, LOCK_DURATIONS, RECORD_LOCKS, STANDBY_COUNTS};
+use super::group_table::{BACKOFFS, DELIVERY_COUNTS, LOCK_DURATIONS, RECORD_LOCKS, REPLICA_COUNTS};
 use super::replication::{PRODUCER_EXPIRATION, SHARE_FACTOR, SHARE_MIN_ISR, TRANSACTIONS_MIN_ISR};
-use super::streams::{STANDBYS, STANDBYS_MAX};
+use super::streams::{self, STANDBYS, STANDBYS_MAX};
 use super::table::{Bounds, ClusterSetting, INT, Kind, POSITIVE};
 use super::tiers::{BACKUP_MAX_LOSS, BACKUP_RETENTION, BACKUP_VERIFY_RATE};
 
@@ -210,18 +210,60 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         "The default for a group's share.record.lock.duration.ms.",
     ),
     cluster(
+        streams::RECOVERY_LAG,
+        Kind::Long,
+        "10000",
+        Bounds::Range(0, i64::MAX),
+        "The default for a group's streams.acceptable.recovery.lag.",
+    ),
+    cluster(
         STANDBYS_MAX,
         Kind::Int,
         "2",
-        STANDBY_COUNTS,
+        REPLICA_COUNTS,
         "The maximum for a group's streams.num.standby.replicas, and for its default.",
+    ),
+    cluster(
+        streams::WARMUPS_MAX,
+        Kind::Int,
+        "20",
+        REPLICA_COUNTS,
+        "The maximum for a group's streams.num.warmup.replicas, and for its default.",
+    ),
+    cluster(
+        streams::OFFSET_INTERVAL_MIN,
+        Kind::Int,
+        "15000",
+        Bounds::Range(1, INT),
+        "The minimum for a group's streams.task.offset.interval.ms, and for its default.",
     ),
     cluster(
         STANDBYS,
         Kind::Int,
         "0",
-        STANDBY_COUNTS,
+        REPLICA_COUNTS,
         "The default for a group's streams.num.standby.replicas.",
+    ),
+    cluster(
+        streams::WARMUPS,
+        Kind::Int,
+        "2",
+        REPLICA_COUNTS,
+        "The default for a group's streams.num.warmup.replicas.",
+    ),
+    cluster(
+        streams::RACK_TAGS,
+        Kind::List,
+        "",
+        Bounds::TagKeys,
+        "The default for a group's streams.rack.aware.assignment.tags.",
+    ),
+    cluster(
+        streams::OFFSET_INTERVAL,
+        Kind::Int,
+        "60000",
+        Bounds::Range(1, INT),
+        "The default for a group's streams.task.offset.interval.ms.",
     ),
     cluster(
         BACKUP_MAX_LOSS,

@@ -1,7 +1,7 @@
 //! The table of settings that can be set for a single group.
 
 use super::backoff;
-use super::streams::{GROUP_STANDBYS, STANDBYS};
+use super::streams::{self, STANDBYS};
 use super::table::{Bounds, INT, Kind};
 
 /// A setting that can be set for a single group.
@@ -19,7 +19,7 @@ pub struct GroupSetting {
 pub(super) const BACKOFFS: Bounds = Bounds::Range(1, 86_400_000);
 pub(super) const DELIVERY_COUNTS: Bounds = Bounds::Range(2, 25);
 pub(super) const RECORD_LOCKS: Bounds = Bounds::Range(100, 10_000);
-pub(super) const STANDBY_COUNTS: Bounds = Bounds::Range(0, INT);
+pub(super) const REPLICA_COUNTS: Bounds = Bounds::Range(0, INT);
 pub(super) const LOCK_DURATIONS: Bounds = Bounds::Range(100, 3_600_000);
 
 /// All settings that can be set for a single group, sorted by name.
@@ -31,6 +31,14 @@ pub const GROUP_SETTINGS: &[GroupSetting] = &[
         fallback: Some("group.consumer.assignment.interval.ms"),
         default: "0",
         doc: "The minimum time between two assignments. With 0, every change is assigned immediately.",
+    },
+    GroupSetting {
+        name: "consumer.assignor.offload.enable",
+        kind: Kind::Boolean,
+        bounds: Bounds::Any,
+        fallback: None,
+        default: "true",
+        doc: "Accepted without effect, because the coordinator computes every assignment itself.",
     },
     GroupSetting {
         name: "consumer.heartbeat.interval.ms",
@@ -87,6 +95,14 @@ pub const GROUP_SETTINGS: &[GroupSetting] = &[
         fallback: None,
         default: "0",
         doc: "Accepted without effect, because every change in a share group is assigned immediately.",
+    },
+    GroupSetting {
+        name: "share.assignor.offload.enable",
+        kind: Kind::Boolean,
+        bounds: Bounds::Any,
+        fallback: None,
+        default: "true",
+        doc: "Accepted without effect, because the coordinator computes every assignment itself.",
     },
     GroupSetting {
         name: "share.auto.offset.reset",
@@ -177,12 +193,28 @@ pub const GROUP_SETTINGS: &[GroupSetting] = &[
         doc: "How long a share group keeps a member that sends no heartbeats.",
     },
     GroupSetting {
+        name: "streams.acceptable.recovery.lag",
+        kind: Kind::Long,
+        bounds: Bounds::Range(0, i64::MAX),
+        fallback: Some(streams::RECOVERY_LAG),
+        default: "10000",
+        doc: "The lag, in changelog offsets, at which a warm-up task becomes active.",
+    },
+    GroupSetting {
         name: "streams.assignment.interval.ms",
         kind: Kind::Int,
         bounds: Bounds::Range(0, 15_000),
         fallback: Some("group.streams.assignment.interval.ms"),
         default: "0",
         doc: "The minimum time between two assignments of a streams group. With 0, every change is assigned immediately.",
+    },
+    GroupSetting {
+        name: streams::ASSIGNOR_NAME,
+        kind: Kind::String,
+        bounds: Bounds::OneOf(&[streams::STREAMS_ASSIGNOR]),
+        fallback: None,
+        default: streams::STREAMS_ASSIGNOR,
+        doc: "The task assignor of a streams group.",
     },
     GroupSetting {
         name: "streams.assignor.offload.enable",
@@ -209,12 +241,28 @@ pub const GROUP_SETTINGS: &[GroupSetting] = &[
         doc: "How long an empty streams group waits for more members before its first assignment.",
     },
     GroupSetting {
-        name: GROUP_STANDBYS,
+        name: "streams.num.standby.replicas",
         kind: Kind::Int,
-        bounds: STANDBY_COUNTS,
+        bounds: REPLICA_COUNTS,
         fallback: Some(STANDBYS),
         default: "0",
         doc: "The number of standby tasks for each stateful task of a streams group.",
+    },
+    GroupSetting {
+        name: "streams.num.warmup.replicas",
+        kind: Kind::Int,
+        bounds: REPLICA_COUNTS,
+        fallback: Some(streams::WARMUPS),
+        default: "2",
+        doc: "How many tasks of a streams group warm up at a time. With 0, stateful tasks move at once.",
+    },
+    GroupSetting {
+        name: "streams.rack.aware.assignment.tags",
+        kind: Kind::List,
+        bounds: Bounds::TagKeys,
+        fallback: Some(streams::RACK_TAGS),
+        default: "",
+        doc: "The client tags in which the instances with a task's copies should differ.",
     },
     GroupSetting {
         name: "streams.session.timeout.ms",
@@ -223,6 +271,14 @@ pub const GROUP_SETTINGS: &[GroupSetting] = &[
         fallback: Some("group.streams.session.timeout.ms"),
         default: "45000",
         doc: "How long a streams group keeps a member that sends no heartbeats.",
+    },
+    GroupSetting {
+        name: "streams.task.offset.interval.ms",
+        kind: Kind::Int,
+        bounds: Bounds::Range(1, INT),
+        fallback: Some(streams::OFFSET_INTERVAL),
+        default: "60000",
+        doc: "How often members report their task offsets. Members with warm-up tasks report every second.",
     },
 ];
 

@@ -39,6 +39,7 @@ pub(crate) use replication::{SHARE_MIN_ISR, SYSTEM_TOPICS, TRANSACTIONS_MIN_ISR}
 pub(crate) use resolve::min_isr_for;
 pub use resolve::{ClusterConfig, Compression, Durability, GroupConfig, PlanConfig, TimestampType, TopicConfig};
 pub use share::{DEAD_LETTERS_ENABLE, DeadLetterTopicError, OffsetReset, ShareConfig, iso_duration};
+pub use streams::{STREAMS_ASSIGNOR, StreamsConfig};
 pub use table::{
     Bounds, ClusterSetting, Kind, LOG_LEVELS, NO_RECORD_LIMIT, RECORD_LIMIT, TOPIC_SETTINGS, TopicSetting,
 };

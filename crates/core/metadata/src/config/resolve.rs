@@ -112,7 +112,6 @@ pub struct GroupConfig {
     pub streams_assignment_interval_ms: Option<u32>,
     pub streams_heartbeat_interval_ms: Option<u32>,
     pub streams_initial_rebalance_delay_ms: Option<u32>,
-    pub streams_num_standby_replicas: Option<u32>,
     pub streams_session_timeout_ms: Option<u32>,
 }
 
@@ -137,7 +136,6 @@ impl Image {
                 streams_assignment_interval_ms: value("streams.assignment.interval.ms"),
                 streams_heartbeat_interval_ms: value("streams.heartbeat.interval.ms"),
                 streams_initial_rebalance_delay_ms: value("streams.initial.rebalance.delay.ms"),
-                streams_num_standby_replicas: value("streams.num.standby.replicas"),
                 streams_session_timeout_ms: value("streams.session.timeout.ms"),
             };
             Some((&**name, config))

@@ -53,6 +53,8 @@ pub enum Bounds {
     OffsetReset,
     /// Empty, or a topic name without the prefix of internal topics.
     TopicName,
+    /// The keys of client tags, within the limits of Kafka Streams.
+    TagKeys,
 }
 
 impl Bounds {
@@ -72,6 +74,7 @@ impl Bounds {
             (_, Bounds::OneOf(allowed)) => format!("one of {}", allowed.join(", ")),
             (_, Bounds::OffsetReset) => "earliest, latest or by_duration:PnDTnHnMn.nS".into(),
             (_, Bounds::TopicName) => "empty or a topic name that does not start with two underscores".into(),
+            (_, Bounds::TagKeys) => "a list of at most 5 different keys of 1 to 20 characters".into(),
             (_, Bounds::Replicas) => "* or a list of PARTITION:BROKER".into(),
             (Kind::Int | Kind::Long | Kind::Double, Bounds::Any) => "a number".into(),
             (Kind::String | Kind::List, Bounds::Any) => "text".into(),

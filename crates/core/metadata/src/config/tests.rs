@@ -277,3 +277,24 @@ fn contradictions_are_refused() {
     let agree = settings(&[("flush.messages", "1"), ("klamm.durability", "fsync")]);
     assert_eq!(check_topic_settings(&agree), Ok(()));
 }
+
+#[test]
+fn streams_settings_follow_the_level_and_the_limits() {
+    let old = World::at_level(crate::feature::WARMUP_LEVEL - 1).image;
+    let config = old.streams_config(None);
+    assert_eq!((config.warmup_replicas, config.stores_descriptions), (0, false));
+    assert!(old.lacks_setting("streams.num.warmup.replicas").is_some());
+    assert!(old.lacks_setting("group.streams.rack.aware.assignment.tags").is_some());
+    assert!(old.lacks_setting("streams.num.standby.replicas").is_none());
+    let mut world = World::with_brokers(1);
+    assert_eq!(world.image.streams_config(None), StreamsConfig::default());
+    world.run("set cluster group.streams.max.warmup.replicas=1 group.streams.num.standby.replicas=5");
+    let config = world.image.streams_config(Some("app"));
+    assert_eq!((config.warmup_replicas, config.standby_replicas), (1, 2));
+    for name in ["streams.num.warmup.replicas", "streams.task.offset.interval.ms"] {
+        assert!(world.image.check_streams_limits(name, "2").is_err(), "{name}");
+    }
+    let tags = |value| check_group_setting("streams.rack.aware.assignment.tags", value).ok();
+    assert_eq!(tags("zone, cell").as_deref(), Some("zone,cell"));
+    assert_eq!(["a,a", "a,,b", "a,b,c,d,e,f"].map(tags), [None, None, None]);
+}

@@ -207,7 +207,7 @@ fn check(image: &Image, resource: &Resource, name: &str, value: &str) -> Result<
         Resource::Group(_) => {
             let value = check_group_setting(name, value).map_err(invalid_config)?;
             image.check_share_limits(name, &value).map_err(invalid_config)?;
-            image.check_standby_limit(name, &value).map_err(invalid_config)?;
+            image.check_streams_limits(name, &value).map_err(invalid_config)?;
             Ok(value)
         }
         Resource::Broker(_) | Resource::ClusterDefaults => broker_configs::check(image, resource, name, value),

@@ -8,7 +8,7 @@ use klamm_coordinator::serving::Unwritable;
 use klamm_coordinator::{Change, Serving, Settings, Shard, Topics, TopicsAge, history};
 use klamm_metadata::Image;
 use klamm_metadata::access::AccessRules;
-use klamm_metadata::config::{BrokerOverrides, GroupConfig};
+use klamm_metadata::config::{BrokerOverrides, GroupConfig, StreamsConfig};
 use klamm_metadata::image::Topic;
 use klamm_types::{LeaderEpoch, NodeId, TopicId};
 use tokio::sync::watch;
@@ -140,9 +140,8 @@ pub(super) struct Seen {
     /// A partition is in the racks of its brokers.
     racks: BTreeMap<NodeId, String>,
     cluster_settings: Option<(i32, usize, usize)>,
-    groups: BTreeMap<String, GroupConfig>,
-    /// The default number of standby tasks, and the limit.
-    standbys: (u32, u32),
+    groups: BTreeMap<String, (GroupConfig, StreamsConfig)>,
+    streams: StreamsConfig,
     access: Arc<AccessRules>,
 }
 
@@ -165,10 +164,8 @@ impl Seen {
             || !racks(image).eq(self.racks.iter().map(|(node, rack)| (*node, rack.as_str())))
             || self.overrides != image.broker_overrides(self.node)
             || self.cluster_settings != Some(cluster_settings(image))
-            || self.standbys != standbys(image)
-            || !image
-                .group_configs()
-                .eq(self.groups.iter().map(|(name, config)| (name.as_str(), *config)))
+            || self.streams != image.streams_config(None)
+            || !groups(image).eq(self.groups.iter().map(|(name, config)| (name.as_str(), config.clone())))
     }
 
     fn see(&mut self, image: &Image) {
@@ -177,9 +174,8 @@ impl Seen {
         self.overrides = image.broker_overrides(self.node);
         self.access = Arc::clone(image.shared_access());
         self.cluster_settings = Some(cluster_settings(image));
-        self.standbys = standbys(image);
-        let groups = image.group_configs();
-        self.groups = groups.map(|(name, config)| (name.to_owned(), config)).collect();
+        self.streams = image.streams_config(None);
+        self.groups = groups(image).map(|(name, config)| (name.to_owned(), config)).collect();
     }
 
     pub fn look(&mut self, inner: &Inner) -> Surroundings {
@@ -189,12 +185,12 @@ impl Seen {
         let mut settings = Settings {
             initial_rebalance_delay: Duration::from_millis(u64::try_from(delay).unwrap_or(0)),
             groups_max,
-            streams_standby_replicas: image.standby_replicas(None) as usize,
+            streams: self.streams.clone(),
             ..overridden(&inner.config.groups, &self.overrides)
         };
         let own = self.groups.iter();
         settings.own = own
-            .map(|(name, config)| (name.clone(), of_group(&image, &settings, config)))
+            .map(|(name, (config, streams))| (name.clone(), of_group(&settings, config, streams)))
             .collect();
         let offsets = image.topic_by_name(OFFSETS_TOPIC);
         let epochs = offsets.map(|topic| topic.partitions.iter().map(|state| state.leader_epoch).collect());
@@ -223,8 +219,9 @@ fn cluster_settings(image: &Image) -> (i32, usize, usize) {
     )
 }
 
-fn standbys(image: &Image) -> (u32, u32) {
-    (image.standby_replicas(None), image.standby_replicas(Some(u32::MAX)))
+fn groups(image: &Image) -> impl Iterator<Item = (&str, (GroupConfig, StreamsConfig))> {
+    let groups = image.group_configs();
+    groups.map(|(name, config)| (name, (config, image.streams_config(Some(name)))))
 }
 
 /// The node's settings after the changes that were made at run time.
@@ -248,7 +245,7 @@ fn overridden(node: &Settings, set: &BrokerOverrides) -> Settings {
 
 /// The node's settings, with the group's own in their place. A heartbeat interval that is set for a group also applies
 /// while nothing changes in the group, instead of the node's shorter one.
-fn of_group(image: &Image, settings: &Settings, own: &GroupConfig) -> Settings {
+fn of_group(settings: &Settings, own: &GroupConfig, streams: &StreamsConfig) -> Settings {
     let or = |own: Option<u32>, other: Duration| own.map_or(other, |ms| Duration::from_millis(ms.into()));
     Settings {
         consumer_assignment_interval: or(
@@ -272,7 +269,7 @@ fn of_group(image: &Image, settings: &Settings, own: &GroupConfig) -> Settings {
             settings.streams_initial_rebalance_delay,
         ),
         streams_session_timeout: or(own.streams_session_timeout_ms, settings.streams_session_timeout),
-        streams_standby_replicas: image.standby_replicas(own.streams_num_standby_replicas) as usize,
+        streams: streams.clone(),
         ..settings.clone()
     }
 }
@@ -330,7 +327,7 @@ mod tests {
         assert!(!is_news(&meta));
         meta.apply(vec![Record::Config(Config {
             resource_type: ResourceType::Broker.into(),
-            name: "group.streams.max.standby.replicas".to_owned(),
+            name: "group.streams.num.standby.replicas".to_owned(),
             value: Some("1".to_owned()),
             ..Default::default()
         })]);
@@ -359,14 +356,16 @@ mod tests {
         };
         let own = GroupConfig {
             consumer_session_timeout_ms: Some(9000),
-            streams_num_standby_replicas: Some(5),
             ..GroupConfig::default()
         };
         let expected = Settings {
             consumer_session_timeout: Duration::from_secs(9),
-            streams_standby_replicas: 2,
+            streams: StreamsConfig {
+                standby_replicas: 2,
+                ..StreamsConfig::default()
+            },
             ..node.clone()
         };
-        assert_eq!(of_group(&Meta::default().image(), &node, &own), expected);
+        assert_eq!(of_group(&node, &own, &expected.streams), expected);
     }
 }

@@ -156,6 +156,7 @@ export interface StreamThread {
   endpoint: string | null;
   active: Tasks[];
   standby: Tasks[];
+  warmup: Tasks[];
   /** The thread does not have its target assignment yet. */
   isReconciling: boolean;
 }

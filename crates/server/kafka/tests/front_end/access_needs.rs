@@ -245,6 +245,7 @@ fn of_groups() -> Vec<Case> {
         DescribeGroupsRequest { groups: vec!["g"] } 5 needs Describe Group;
         ConsumerGroupDescribeRequest { group_ids: vec!["g"] } 0 needs Describe Group;
         StreamsGroupDescribeRequest { group_ids: vec!["g"] } 0 needs Describe Group, Describe Topic;
+        StreamsGroupTopologyDescriptionUpdateRequest { group_id: "g", member_id: "m" } 0 needs Read Group;
         DeleteGroupsRequest { groups_names: vec!["g"] } 2 needs Delete Group;
     };
     cases.push(case(member, 1, &[(Read, Group), (Describe, Topic)]));

@@ -1,18 +1,21 @@
-//! Streams groups: their metadata level, the encoding of heartbeats, and the creation of their internal topics.
+//! Streams groups: their metadata level, the encoding of heartbeats, internal topics, and topology descriptions.
 
 use std::time::Duration;
 
 use klamm_broker::access::AccessMode;
-use klamm_coordinator::Reply;
 use klamm_coordinator::streams::{
     Assignment, Described, HeartbeatReply, InternalTopic, Status, StatusCode, Subtopology, Topology,
 };
+use klamm_coordinator::{Call, Reply};
 use klamm_metadata::access::{Operation, Permission, ResourceType};
-use klamm_metadata::feature::STREAMS_LEVEL;
+use klamm_metadata::feature::{STREAMS_LEVEL, WARMUP_LEVEL};
 use klamm_metadata_records::requests::{CreatableTopicResult, CreateTopicsReply, controller_reply, controller_request};
 use klamm_types::ErrorCode;
 use klamm_wire::streams_group_heartbeat_request as wire;
-use klamm_wire::{StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest};
+use klamm_wire::streams_group_topology_description_update_request as update;
+use klamm_wire::{
+    StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest, StreamsGroupTopologyDescriptionUpdateRequest,
+};
 
 use crate::client::Front;
 use crate::fake::Fake;
@@ -58,6 +61,7 @@ pub fn described(changelogs: Vec<InternalTopic>) -> Reply {
             epoch: 0,
             subtopologies,
         },
+        description: None,
         members: Vec::new(),
         statuses: missing_status(),
     })))
@@ -222,12 +226,82 @@ async fn members_and_operators_learn_why_a_creation_failed() {
         front.fake.with(|state| state.group_replies.push_back(Ok(reply)));
         let request = StreamsGroupDescribeRequest {
             group_ids: vec!["g"],
-            include_authorized_operations: false,
             include_statuses,
+            ..Default::default()
         };
         let reply = front.call(&request, 0).await;
         let groups = reply.read::<StreamsGroupDescribeRequest<'_>>().groups;
         let details = groups[0].statuses.iter().map(|status| status.status_detail);
         assert_eq!(Vec::from_iter(details), expected);
+    }
+}
+
+/// Sends a description with one node, which writes to the topic `out`.
+async fn push(front: &Front, node_type: i8) -> i16 {
+    let nodes = vec![update::TopologyDescriptionNode {
+        node_type,
+        sink_topic: Some("out"),
+        ..Default::default()
+    }];
+    let mut request = StreamsGroupTopologyDescriptionUpdateRequest {
+        group_id: "g",
+        member_id: "m",
+        ..Default::default()
+    };
+    request.topology_description.subtopologies = vec![update::TopologyDescriptionSubtopology {
+        subtopology_id: "0",
+        nodes,
+    }];
+    front
+        .fake
+        .with(|state| state.group_replies = [Ok(Reply::StoreStreamsDescription(Ok(())))].into());
+    let reply = front.call(&request, 0).await;
+    reply
+        .read::<StreamsGroupTopologyDescriptionUpdateRequest<'_>>()
+        .error_code
+}
+
+#[tokio::test]
+async fn a_description_needs_its_level_and_reveals_no_hidden_topic() {
+    assert_eq!(
+        push(&front(AccessMode::Off).await, 3).await,
+        ErrorCode::UnsupportedVersion.code()
+    );
+    for (visible, include_topology_description, expected) in [
+        ("*", true, (ErrorCode::None, 3)),
+        ("t", true, (ErrorCode::TopicAuthorizationFailed, 0)),
+        ("t", false, (ErrorCode::None, 0)),
+    ] {
+        let mut world = World::three();
+        world.level(WARMUP_LEVEL);
+        world.rule(Permission::Allow, Operation::Read, (ResourceType::Group, "g"));
+        world.rule(Permission::Allow, Operation::Describe, (ResourceType::Topic, visible));
+        let front = Front::start_with(Fake::new(world), |settings| settings.access.mode = AccessMode::On).await;
+        assert_eq!(push(&front, 4).await, ErrorCode::InvalidRequest.code());
+        assert_eq!(push(&front, 3).await, 0);
+        let (Some(Call::StoreStreamsDescription { description, .. }), Reply::DescribeStreamsGroup(mut group)) =
+            (front.fake.with(|state| state.calls.pop()), described(Vec::new()))
+        else {
+            panic!("the coordinator has got no description");
+        };
+        (*group).as_mut().unwrap().description = Some(description.encoded);
+        front
+            .fake
+            .with(|state| state.group_replies.push_back(Ok(Reply::DescribeStreamsGroup(group))));
+        let request = StreamsGroupDescribeRequest {
+            group_ids: vec!["g"],
+            include_topology_description,
+            ..Default::default()
+        };
+        let reply = front.call(&request, 1).await;
+        let group = reply.read::<StreamsGroupDescribeRequest<'_>>().groups.remove(0);
+        assert_eq!(
+            (group.error_code, group.topology_description_status),
+            (expected.0.code(), expected.1)
+        );
+        let sink = group
+            .topology_description
+            .and_then(|it| it.subtopologies[0].nodes[0].sink_topic);
+        assert_eq!(sink, (visible == "*").then_some("out"));
     }
 }

@@ -11,6 +11,7 @@ use klamm_coordinator::{
     At, BatchKind, Call, CallId, Change, Coordinator, Loading, Reply, Serving, Settings, Shard, Topics, TopicsAge,
 };
 use klamm_invariants::core_orderings;
+use klamm_metadata::config::StreamsConfig;
 use klamm_partition::{Fetched, ReadFailure};
 use klamm_record::{Batch, DECOMPRESSED_SIZE_MAX};
 use klamm_replication::{Acks, Event, Isolation, Origin, Produce, RequestId, Role};
@@ -74,7 +75,11 @@ fn settings() -> Settings {
         streams_session_timeout: Duration::from_millis(400),
         streams_heartbeat_interval: Duration::from_millis(40),
         streams_initial_rebalance_delay: Duration::from_millis(20),
-        streams_standby_replicas: 1,
+        streams: StreamsConfig {
+            standby_replicas: 1,
+            acceptable_recovery_lag: 0,
+            ..StreamsConfig::default()
+        },
         ..Settings::default()
     }
 }

@@ -105,6 +105,7 @@ impl Checks<'_> {
         };
         let claim = thread.claim(sent);
         self.counts.standby_claims += u64::from(!claim.standby.is_empty());
+        self.counts.warmup_claims += u64::from(thread.is_warming_up());
         owners.claimed(Duration::from_micros(self.now), &name, claim)
     }
 
@@ -113,6 +114,9 @@ impl Checks<'_> {
         (0..self.groups.len()).find_map(|group| {
             let mut owned = 0;
             for member in self.members.iter().filter(|member| member.group == group) {
+                if member.model.thread().is_some_and(|thread| thread.is_warming_up()) {
+                    return Some(format!("{}: a warm-up has not ended", group_name(group)));
+                }
                 owned += member.model.claim().map_or(0, |claim| claim.partitions.len());
             }
             let due = self.plan.setup.partitions;

@@ -2,13 +2,15 @@
 //! are those of a streams group.
 //!
 //! One subtopology reads the producers' topic. A second one reads a modelled topic, so that there are more tasks than
-//! threads. Both topics double as changelogs.
+//! threads. Both topics double as changelogs. The first process is an older client, which reports no task offsets.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_coordinator::Topics;
-use klamm_coordinator::streams::{Assignment, Heartbeat, InternalTopic, Subtopology, TaskIds, Topology};
+use klamm_coordinator::streams::{
+    Assignment, Heartbeat, InternalTopic, Subtopology, Task, TaskIds, TaskOffsets, Topology,
+};
 use klamm_coordinator::topics::Topic;
 use klamm_invariants::TaskClaim;
 use klamm_types::TopicId;
@@ -27,6 +29,8 @@ const READER: &str = "0";
 const REBALANCE_TIMEOUT_MS: i32 = 60_000;
 /// How long a member surely stays in the group after it has sent an accepted heartbeat: most of a session.
 const LEASE: Time = 300 * MS;
+/// The end of every changelog. A standby or warm-up task restores one offset per heartbeat.
+const END_OFFSET: i64 = 8;
 
 /// See the module.
 #[derive(Debug)]
@@ -35,6 +39,8 @@ pub struct Thread {
     tasks: Assignment,
     /// Like Java, the thread reports its tasks only after a change or a failure.
     reported: Option<Assignment>,
+    /// `None` in an older client.
+    offsets: Option<TaskOffsets>,
 }
 
 /// Adds the topic that exists only for the coordinator.
@@ -53,6 +59,7 @@ impl Thread {
             process: format!("process-{process}"),
             tasks: Assignment::default(),
             reported: None,
+            offsets: (process > 0).then(TaskOffsets::new),
         }
     }
 
@@ -60,6 +67,8 @@ impl Thread {
         let joins = member_epoch == 0;
         let has_news = self.reported.replace(self.tasks.clone()).as_ref() != Some(&self.tasks);
         let report = |tasks: &TaskIds| (joins || has_news).then(|| tasks.clone());
+        self.restore();
+        let ends = |offsets: &TaskOffsets| offsets.keys().map(|task| (task.clone(), END_OFFSET)).collect();
         Heartbeat {
             member: member.to_owned(),
             member_epoch,
@@ -68,9 +77,33 @@ impl Thread {
             process: joins.then(|| self.process.clone()),
             active: report(&self.tasks.active),
             standby: report(&self.tasks.standby),
-            warmup: report(&TaskIds::new()),
+            warmup: report(&self.tasks.warmup),
+            offsets: self.offsets.clone(),
+            end_offsets: self.offsets.as_ref().map(ends),
             ..Heartbeat::default()
         }
+    }
+
+    fn restore(&mut self) {
+        let copies = self.copies();
+        let Some(offsets) = &mut self.offsets else { return };
+        let advanced = copies.into_iter().map(|(id, partition)| {
+            let task = Task {
+                subtopology: id.into(),
+                partition,
+            };
+            let offset = offsets.get(&task).map_or(0, |offset| END_OFFSET.min(offset + 1));
+            (task, offset)
+        });
+        *offsets = advanced.collect();
+    }
+
+    fn copies(&self) -> BTreeSet<(String, i32)> {
+        &flatten(&self.tasks.standby) | &flatten(&self.tasks.warmup)
+    }
+
+    pub fn is_warming_up(&self) -> bool {
+        !self.tasks.warmup.is_empty()
     }
 
     /// Makes the next heartbeat report the tasks.
@@ -86,18 +119,19 @@ impl Thread {
 
     /// `sent` is when the thread sent its last accepted heartbeat.
     pub fn claim(&self, sent: Time) -> TaskClaim {
-        let flatten = |tasks: &TaskIds| {
-            let by_subtopology = tasks.iter();
-            let tasks = by_subtopology.flat_map(|(id, partitions)| partitions.iter().map(move |&it| (id.clone(), it)));
-            tasks.collect()
-        };
         TaskClaim {
             process: self.process.clone(),
             active: flatten(&self.tasks.active),
-            standby: flatten(&self.tasks.standby),
+            standby: self.copies(),
             until: Duration::from_micros(sent + LEASE),
         }
     }
+}
+
+fn flatten(tasks: &TaskIds) -> BTreeSet<(String, i32)> {
+    let by_subtopology = tasks.iter();
+    let tasks = by_subtopology.flat_map(|(id, partitions)| partitions.iter().map(move |&it| (id.clone(), it)));
+    tasks.collect()
 }
 
 fn topology() -> Topology {

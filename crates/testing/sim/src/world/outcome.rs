@@ -145,6 +145,8 @@ counts! {
     batches_after_seal
     /// Checked heartbeats of stream threads that run standby tasks.
     standby_claims
+    /// Checked heartbeats of stream threads that run warm-up tasks.
+    warmup_claims
     share_deliveries
     share_redeliveries
     /// Deliveries in a group with key order.

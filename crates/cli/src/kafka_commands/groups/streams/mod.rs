@@ -1,6 +1,7 @@
 //! `kafka-streams-groups`: its flags, and the actions that change a group.
 
 mod describe;
+mod topology;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -28,7 +29,7 @@ pub struct Args {
     /// List streams groups.
     #[arg(long, group = "action", conflicts_with_all = ["groups", "mode", "delete_all_internal_topics"])]
     list: bool,
-    /// Show the offsets, members or state of groups.
+    /// Show the offsets, members, state or topology of groups.
     #[arg(long, group = "action", requires = "groups", conflicts_with_all = ["topics", "mode", "delete_all_internal_topics"])]
     describe: bool,
     /// Delete inactive groups.
@@ -64,6 +65,9 @@ pub struct Args {
     /// Describe the members and their tasks.
     #[arg(long, group = "view")]
     members: bool,
+    /// Describe the sources, processors and sinks.
+    #[arg(long, group = "view", conflicts_with_all = ["list", "delete_offsets", "reset_offsets"])]
+    topology: bool,
     /// Show the state. With --list, a value such as stable,notready filters the groups.
     #[arg(long, group = "view", num_args = 0..=1, default_missing_value = "")]
     state: Option<String>,
@@ -94,11 +98,11 @@ pub async fn run(args: Args) -> Outcome {
             outln!("\nError: Executing streams group command failed due to {cause}")?;
             Ok(ExitCode::FAILURE)
         }
-        outcome => outcome.map(|()| ExitCode::SUCCESS),
+        outcome => outcome,
     }
 }
 
-async fn execute(args: &Args) -> Result<(), Failure> {
+async fn execute(args: &Args) -> Outcome {
     if args.delete_offsets && args.group.len() > 1 {
         return Err(Failure::usage("--delete-offsets takes only one --group"));
     }
@@ -110,18 +114,21 @@ async fn execute(args: &Args) -> Result<(), Failure> {
         listed.retain(|group| group.group_type.is_streams());
     }
     if args.list {
-        return list_with_states(listed, args.state.as_deref(), &STATES);
+        return list_with_states(listed, args.state.as_deref(), &STATES).map(|()| ExitCode::SUCCESS);
     }
     let groups: BTreeSet<&str> = if args.all_groups {
         listed.iter().map(|group| group.group_id.as_str()).collect()
     } else {
         args.group.iter().map(String::as_str).collect()
     };
+    if args.topology {
+        return topology::run(&admin, groups).await;
+    }
     if args.delete {
-        return delete(&admin, groups, &listed, args).await;
+        return delete(&admin, groups, &listed, args).await.map(|()| ExitCode::SUCCESS);
     }
     if args.reset_offsets {
-        return reset_offsets(&admin, groups, args).await;
+        return reset_offsets(&admin, groups, args).await.map(|()| ExitCode::SUCCESS);
     }
     for name in groups {
         if args.describe {
@@ -135,7 +142,7 @@ async fn execute(args: &Args) -> Result<(), Failure> {
             delete_offsets(&admin, name, partitions).await?;
         }
     }
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
 /// The partitions of the group's source topics in which it has offsets.

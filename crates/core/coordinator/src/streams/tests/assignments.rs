@@ -1,8 +1,11 @@
 //! The assignor on random topologies and groups.
 
+use std::sync::Arc;
+
 use super::super::assignor::{Assignee, assign};
 use super::super::layout::Part;
-use super::super::member::{Role, Target, Task};
+use super::super::member::{Grant, Role, Target, Task};
+use super::super::report::Report;
 use super::*;
 use crate::consumer::test_world::Dice;
 
@@ -23,8 +26,43 @@ fn newcomers(processes: &str) -> Members {
 }
 
 fn reassign(members: &Members, parts: &[Part], standbys: usize) -> Members {
-    let assignees = members.iter().map(|(process, former)| Assignee { process, former });
-    let targets = assign(&assignees.collect::<Vec<_>>(), parts, standbys);
+    reassign_with(members, parts, &settings(standbys).streams, |_| None)
+}
+
+/// A process's zone is its first letter. `offset` gives the offset of a task's copies; `None` makes all clients old.
+fn reassign_with(
+    members: &Members,
+    parts: &[Part],
+    config: &StreamsConfig,
+    mut offset: impl FnMut(Role) -> Option<i64>,
+) -> Members {
+    let details = members.iter().map(|(process, former)| {
+        let profile = Profile {
+            process: process.clone(),
+            tags: vec![("zone".to_owned(), process[..1].to_owned())],
+            reports_offsets: offset(Role::Warmup).is_some(),
+            ..Profile::default()
+        };
+        let copies = former.iter().filter(|(_, role)| **role != Role::Active);
+        let offsets: TaskOffsets = copies
+            .filter_map(|(task, role)| Some((task.clone(), offset(*role)?)))
+            .collect();
+        let report = Report {
+            end_offsets: Arc::new(offsets.keys().map(|task| (task.clone(), END)).collect()),
+            offsets: Arc::new(offsets),
+            ..Report::default()
+        };
+        let grants = former.keys().map(|task| (task.clone(), Grant::Standby));
+        (profile, grants.collect(), report, former)
+    });
+    let details: Vec<_> = details.collect();
+    let assignees = details.iter().map(|(profile, grants, report, former)| Assignee {
+        profile,
+        grants,
+        report,
+        former,
+    });
+    let targets = assign(&assignees.collect::<Vec<_>>(), parts, config);
     members
         .iter()
         .map(|(process, _)| process.clone())
@@ -132,5 +170,75 @@ fn processes_and_subtopologies_are_spread_evenly() {
     for (_, target) in reassign(&grown, &parts, 0) {
         let stateful = target.keys().filter(|task| &*task.subtopology == "1");
         assert_eq!((target.len(), stateful.count()), (5, 1));
+    }
+}
+
+#[test]
+fn random_groups_reach_the_balance_without_a_cold_move() {
+    for seed in 0..3000 {
+        let mut dice = Dice::new(seed);
+        let parts = parts(&[true, false, true].map(|is_stateful| (1 + dice.below(9) as i32, is_stateful)));
+        let config = StreamsConfig {
+            warmup_replicas: 1 + dice.below(3) as usize,
+            ..settings(dice.below(3) as usize).streams
+        };
+        let warmups =
+            |members: &Members| -> usize { members.iter().map(|it| with_role(&it.1, Role::Warmup).len()).sum() };
+        let mut members = newcomers("a");
+        for step in 0.. {
+            match dice.below(4) {
+                _ if step >= 10 => {}
+                0 if members.len() > 1 => drop(members.remove(dice.below(members.len() as u64) as usize)),
+                _ => members.push((dice.below(4).to_string(), Target::new())),
+            }
+            let offset = |role| Some(END * i64::from(dice.chance(30) || (step >= 10 && role == Role::Warmup)));
+            let next = reassign_with(&members, &parts, &config, offset);
+            for (process, target) in &next {
+                for task in with_role(target, Role::Active)
+                    .into_iter()
+                    .filter(|it| &*it.subtopology != "1")
+                {
+                    let holders = members.iter().filter_map(|it| Some((&it.0, *it.1.get(task)?)));
+                    let holders: BTreeMap<_, _> = holders.collect();
+                    let is_lost = holders.values().all(|role| *role == Role::Warmup);
+                    assert!(is_lost || holders.contains_key(process), "seed {seed}: {task:?}");
+                }
+            }
+            members = next;
+            assert!(warmups(&members) <= config.warmup_replicas, "seed {seed}");
+            assert!(step < 30, "seed {seed}: the warm-ups never end");
+            if step >= 10 && warmups(&members) == 0 {
+                break;
+            }
+        }
+        check(&members, &parts, config.standby_replicas, seed);
+    }
+}
+
+#[test]
+fn the_copies_of_a_task_are_in_as_many_zones_as_possible() {
+    for seed in 0..500 {
+        let mut dice = Dice::new(seed);
+        let (parts, standbys) = (parts(&[(1 + dice.below(12) as i32, true)]), 1 + dice.below(2) as usize);
+        let config = StreamsConfig {
+            rack_tags: vec!["zone".to_owned()],
+            ..settings(standbys).streams
+        };
+        let mut members = Members::new();
+        for _ in 0..8 {
+            members.push((format!("{}-{}", dice.below(3), dice.below(3)), Target::new()));
+            members = reassign_with(&members, &parts, &config, |_| None);
+            assert_eq!(
+                reassign_with(&members, &parts, &config, |_| None),
+                members,
+                "seed {seed}"
+            );
+            let all: BTreeSet<&str> = members.iter().map(|(process, _)| &process[..1]).collect();
+            for partition in 0..parts[0].tasks {
+                let holders = members.iter().filter(|it| it.1.contains_key(&task("0", partition)));
+                let zones: BTreeSet<&str> = holders.map(|(process, _)| &process[..1]).collect();
+                assert_eq!(zones.len(), all.len().min(standbys + 1), "seed {seed}");
+            }
+        }
     }
 }

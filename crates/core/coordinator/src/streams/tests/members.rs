@@ -8,7 +8,7 @@ use crate::history::{Happened, Removal};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn sentences(bench: &Bench) -> Vec<String> {
+pub(super) fn sentences(bench: &Bench) -> Vec<String> {
     bench.history.iter().map(sentence).collect()
 }
 
@@ -316,7 +316,7 @@ fn invalid_heartbeats_are_refused() {
         &|call| call.active = unknown(),
         &|call| call.topology = None,
         &|call| call.process = None,
-        &|call| call.has_task_offsets = true,
+        &|call| call.offsets = Some((0..=20_000).map(|it| (task("1", it), 0)).collect()),
         &|call| call.tags = Some(vec![(String::new(), String::new()); 10_000]),
         &|call| call.topology.as_mut().unwrap().subtopologies[0].source_patterns = vec![".*".to_owned()],
     ];

@@ -1,14 +1,17 @@
 //! Tests of streams groups, and the stream threads that they use. The threads behave like Java's.
 
 mod assignments;
+mod descriptions;
 mod members;
 mod model;
 mod offsets;
 mod topologies;
+mod warmups;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use klamm_metadata::config::StreamsConfig;
 use klamm_types::ErrorCode;
 
 use super::*;
@@ -21,11 +24,16 @@ use crate::topics::Topics;
 
 const GROUP: &str = "app";
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(300);
+/// The end of every changelog.
+const END: i64 = 1_000_000;
 
 fn settings(standby_replicas: usize) -> Settings {
     Settings {
         streams_initial_rebalance_delay: Duration::ZERO,
-        streams_standby_replicas: standby_replicas,
+        streams: StreamsConfig {
+            standby_replicas,
+            ..StreamsConfig::default()
+        },
         ..Settings::default()
     }
 }
@@ -90,6 +98,11 @@ fn word_count() -> Topology {
     topology("lines >words | <words +counts")
 }
 
+fn task(subtopology: &str, partition: i32) -> Task {
+    let subtopology = subtopology.into();
+    Task { subtopology, partition }
+}
+
 /// Tasks in Kafka's notation, such as `0_1`.
 fn names(tasks: &TaskIds) -> BTreeSet<String> {
     let by_subtopology = tasks.iter();
@@ -109,6 +122,8 @@ struct Thread {
     running: Assignment,
     /// `None` after a failed request.
     reported: Option<Assignment>,
+    /// The offset and end offset of every standby and warm-up task; `None` in a client of version 0.
+    position: Option<[i64; 2]>,
     statuses: Vec<StatusCode>,
     endpoints_epoch: i32,
     endpoints: Vec<EndpointPartitions>,
@@ -126,10 +141,26 @@ impl Thread {
             assigned: Assignment::default(),
             running: Assignment::default(),
             reported: None,
+            position: None,
             statuses: Vec::new(),
             endpoints_epoch: -1,
             endpoints: Vec::new(),
         }
+    }
+
+    /// A thread that reports task offsets, and has no state yet.
+    fn cold(id: &str) -> Thread {
+        Thread {
+            position: Some([0, END]),
+            ..Thread::new(id)
+        }
+    }
+
+    fn offsets(&self, offset: i64) -> TaskOffsets {
+        let copies = self.running.standby.iter().chain(&self.running.warmup);
+        copies
+            .flat_map(|(id, partitions)| partitions.iter().map(move |&it| (task(id, it), offset)))
+            .collect()
     }
 
     fn with(id: &str, topology: Topology) -> Thread {
@@ -158,7 +189,10 @@ impl Thread {
             topology: joins.then(|| self.topology.clone()),
             active: report(&self.running.active),
             standby: report(&self.running.standby),
-            warmup: report(&TaskIds::new()),
+            warmup: report(&self.running.warmup),
+            version: self.position.is_some().into(),
+            offsets: self.position.map(|[offset, _]| self.offsets(offset)),
+            end_offsets: self.position.map(|[_, end]| self.offsets(end)),
             process: joins.then(|| self.process.clone()),
             endpoint: joins.then_some(Endpoint { host, port }),
             tags: joins.then(|| vec![("zone".to_owned(), "north".to_owned())]),
@@ -176,6 +210,7 @@ impl Thread {
         for (running, assigned) in [
             (&mut self.running.active, &assignment.active),
             (&mut self.running.standby, &assignment.standby),
+            (&mut self.running.warmup, &assignment.warmup),
         ] {
             for (id, partitions) in assigned {
                 running.entry(id.clone()).or_default().extend(partitions);

@@ -1,5 +1,5 @@
-//! Random histories of an application with four threads per process and two standbys: heartbeats and responses get
-//! lost, threads come and go, and coordinators load compacted logs.
+//! Random histories of an application with four threads per process and up to two standbys: heartbeats and responses
+//! get lost, old and new clients come and go, tasks warm up, and coordinators load compacted logs.
 
 use super::*;
 use crate::consumer::test_world::Dice;
@@ -7,7 +7,6 @@ use crate::consumer::test_world::Dice;
 const PROCESSES: [&str; 4] = ["a", "b", "c", "d"];
 const THREADS_PER_PROCESS: usize = 4;
 const PARTITIONS: usize = 9;
-const STANDBYS: usize = 2;
 
 struct Application {
     seed: u64,
@@ -15,6 +14,7 @@ struct Application {
     bench: Bench,
     threads: Vec<Thread>,
     started: usize,
+    has_warmed_up: bool,
 }
 
 impl Application {
@@ -34,8 +34,13 @@ impl Application {
             11 => self.threads[index].lose_tasks(),
             12..20 => drop(self.bench.pass(Duration::from_millis(self.dice.below(3000)))),
             20..45 => self.threads[index].revoke(),
+            45..50 => {
+                let position = [[0, END], [END, END], [0, i64::MAX]][self.dice.below(3) as usize];
+                self.threads[index].position = self.threads[index].position.and(Some(position));
+            }
             _ => self.beat(index, 15),
         }
+        self.has_warmed_up |= self.threads.iter().any(|it| !it.running.warmup.is_empty());
         self.check_ownership();
     }
 
@@ -48,6 +53,7 @@ impl Application {
             let is_free = self.threads.iter().all(|it| it.instance.as_ref() != Some(&instance));
             self.threads.push(Thread {
                 instance: is_free.then_some(instance),
+                position: (process != "a").then_some([0, END]),
                 ..Thread::new(&format!("{process}{}", self.started))
             });
         }
@@ -70,7 +76,10 @@ impl Application {
     }
 
     fn fail_over(&mut self) {
-        let before = try_describe(&mut self.bench);
+        let mut before = try_describe(&mut self.bench);
+        for member in before.iter_mut().flat_map(|group| &mut group.members) {
+            (member.offsets, member.end_offsets) = Default::default();
+        }
         let end = self.dice.below(self.bench.log.len() as u64 + 1);
         let expired = self.dice.below(end + 1);
         fail_over(&mut self.bench, [expired as usize, end as usize]);
@@ -82,6 +91,9 @@ impl Application {
         let Some(group) = self.bench.shard.group(GROUP).and_then(AnyGroup::as_streams) else {
             return;
         };
+        let roles = group.targets.values().flat_map(|target| target.values());
+        let warmups = roles.filter(|role| **role == member::Role::Warmup).count();
+        assert!(warmups <= 2, "seed {}: {warmups} warm-ups", self.seed);
         let (mut active, mut copies) = (BTreeSet::new(), BTreeSet::new());
         for thread in self
             .threads
@@ -89,7 +101,7 @@ impl Application {
             .filter(|it| group.members.contains_key(it.id.as_str()))
         {
             let own = names(&thread.running.active);
-            for task in own.union(&names(&thread.running.standby)) {
+            for task in own.union(&(&names(&thread.running.standby) | &names(&thread.running.warmup))) {
                 let is_only = copies.insert((&thread.process, task.clone()));
                 assert!(is_only, "seed {}: {} has {task} twice", self.seed, thread.process);
             }
@@ -102,7 +114,10 @@ impl Application {
     /// Without faults, and once the sessions of the dead threads have ended, every thread runs its target.
     fn check_recovery(&mut self) {
         self.start_thread();
-        for round in 0..16 {
+        for thread in &mut self.threads {
+            thread.position = thread.position.and(Some([END, END]));
+        }
+        for round in 0..24 {
             for index in 0..self.threads.len() {
                 self.threads[index].revoke();
                 self.beat(index, 0);
@@ -116,6 +131,11 @@ impl Application {
         let running: Vec<_> = self.threads.iter().map(|it| (&it.id, &it.running)).collect();
         let targets: Vec<_> = group.members.iter().map(|it| (&it.member, &it.target)).collect();
         assert_eq!(running, targets, "seed {}", self.seed);
+        let share = 2 * PARTITIONS / targets.len();
+        for (id, target) in targets {
+            let is_balanced = (share..=share + 1).contains(&names(&target.active).len());
+            assert!(is_balanced && target.warmup.is_empty(), "seed {}: {id}", self.seed);
+        }
         let endpoints = endpoints::list(
             self.bench.shard.group(GROUP).and_then(AnyGroup::as_streams).unwrap(),
             &layout::Layout::new(&word_count(), &self.bench.topics),
@@ -130,17 +150,21 @@ impl Application {
 
 #[test]
 fn no_task_is_held_twice_and_the_group_recovers() {
-    for seed in 0..10 {
+    let mut with_warmups = 0;
+    for seed in 0..300 {
         let mut application = Application {
             seed,
             dice: Dice::new(seed),
-            bench: bench(PARTITIONS, STANDBYS),
+            bench: bench(PARTITIONS, seed as usize % 3),
             threads: Vec::new(),
             started: 0,
+            has_warmed_up: false,
         };
         for _ in 0..1000 {
             application.step();
         }
         application.check_recovery();
+        with_warmups += usize::from(application.has_warmed_up);
     }
+    assert!(with_warmups >= 5);
 }

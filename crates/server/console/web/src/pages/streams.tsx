@@ -31,7 +31,8 @@ export function Topology({ of }: { of: Subtopology[] }): JSX.Element {
 /** The threads of each process stand together. */
 export function Threads({ of }: { of: StreamThread[] }): JSX.Element {
   const rows = [...of].sort((a, b) => compareNames(a.process, b.process) || compareNames(a.clientId, b.clientId));
-  return <Table label="Members" columns={THREAD_COLUMNS} rows={rows} keyOf={({ id }) => id} isUneven />;
+  const columns = of.some(({ warmup }) => warmup.length > 0) ? [...THREAD_COLUMNS, WARMUP_COLUMN] : THREAD_COLUMNS;
+  return <Table label="Members" columns={columns} rows={rows} keyOf={({ id }) => id} isUneven />;
 }
 
 const NONE = <span class="faint">none</span>;
@@ -76,3 +77,5 @@ const THREAD_COLUMNS: Column<StreamThread>[] = [
   { id: "active", name: "Active tasks", cell: ({ active }) => tasks(active) },
   { id: "standby", name: "Standby tasks", cell: ({ standby }) => tasks(standby) },
 ];
+
+const WARMUP_COLUMN: Column<StreamThread> = { id: "warmup", name: "Warm-up tasks", cell: ({ warmup }) => tasks(warmup) };

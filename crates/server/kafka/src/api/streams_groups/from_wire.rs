@@ -2,14 +2,15 @@
 
 use klamm_coordinator::Client;
 use klamm_coordinator::streams::{
-    CopartitionGroup, Endpoint, Heartbeat, InternalTopic, Subtopology, TaskIds, Topology,
+    CopartitionGroup, Endpoint, Heartbeat, InternalTopic, Subtopology, Task, TaskIds, TaskOffsets, Topology,
 };
 use klamm_wire::streams_group_heartbeat_request::{self as wire, StreamsGroupHeartbeatRequest};
 
 use crate::api::coordinator::owned;
 
-pub(super) fn heartbeat(asked: &StreamsGroupHeartbeatRequest<'_>, client: Client) -> Heartbeat {
+pub(super) fn heartbeat(asked: &StreamsGroupHeartbeatRequest<'_>, version: i16, client: Client) -> Heartbeat {
     Heartbeat {
+        version,
         member: asked.member_id.to_owned(),
         member_epoch: asked.member_epoch,
         endpoints_epoch: asked.endpoint_information_epoch,
@@ -30,7 +31,8 @@ pub(super) fn heartbeat(asked: &StreamsGroupHeartbeatRequest<'_>, client: Client
             port: endpoint.port,
         }),
         tags: asked.client_tags.as_deref().map(pairs),
-        has_task_offsets: asked.task_offsets.is_some() || asked.task_end_offsets.is_some(),
+        offsets: asked.task_offsets.as_deref().map(offsets),
+        end_offsets: asked.task_end_offsets.as_deref().map(offsets),
         requests_shutdown: asked.shutdown_application,
     }
 }
@@ -69,6 +71,14 @@ fn tasks(lists: &[wire::TaskIds<'_>]) -> TaskIds {
         partitions.extend(&list.partitions);
     }
     tasks
+}
+
+fn offsets(offsets: &[wire::TaskOffset<'_>]) -> TaskOffsets {
+    let task = |one: &wire::TaskOffset<'_>| Task {
+        subtopology: one.subtopology_id.into(),
+        partition: one.partition,
+    };
+    offsets.iter().map(|one| (task(one), one.offset)).collect()
 }
 
 fn pairs(pairs: &[wire::KeyValue<'_>]) -> Vec<(String, String)> {

@@ -1,6 +1,7 @@
 //! The members of streams groups: StreamsGroupHeartbeat (88) and StreamsGroupDescribe (89).
 
 mod attempts;
+mod descriptions;
 mod from_wire;
 mod internal_topics;
 mod to_wire;
@@ -20,6 +21,7 @@ use crate::context::Client;
 use crate::net::request::{Answer, Request};
 
 pub(crate) use self::attempts::Attempts;
+pub(crate) use self::descriptions::store;
 use super::coordinator::{error_of, for_each};
 use super::group_members::caller;
 use super::groups::HAS_HIDDEN_TOPICS;
@@ -33,7 +35,9 @@ pub(crate) async fn heartbeat(client: &Client, request: &Request) -> Answer {
     let lists = [&asked.active_tasks, &asked.standby_tasks, &asked.warmup_tasks];
     let tasks = lists.into_iter().flatten().flatten();
     check_partitions(tasks.map(|tasks| ("", tasks.partitions.len())))?;
-    let heartbeat = from_wire::heartbeat(&asked, caller(client, request));
+    let offsets = asked.task_offsets.iter().chain(&asked.task_end_offsets);
+    check_partitions(offsets.map(|offsets| ("", offsets.len())))?;
+    let heartbeat = from_wire::heartbeat(&asked, request.version, caller(client, request));
     match send_heartbeat(client, asked.group_id, heartbeat).await {
         Ok(reply) => request.answer(&to_wire::heartbeat(asked.member_id, &reply)),
         Err(failure) => request.answer(&StreamsGroupHeartbeatResponse {
@@ -80,19 +84,24 @@ pub(crate) async fn describe(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: StreamsGroupDescribeRequest<'_> = request.decode(&body)?;
     let names = distinct(&asked.group_ids);
-    let results = for_each(&names, |group| describe_one(client, group)).await;
+    let results = for_each(&names, |group| describe_one(client, &asked, group)).await;
     let access = client.access();
     let groups = names.iter().zip(&results).map(|(&group_id, result)| match result {
-        Ok(group) => DescribedGroup {
-            group_id,
-            authorized_operations: access.operations(asked.include_authorized_operations, Resource::Group(group_id)),
-            statuses: if asked.include_statuses {
-                to_wire::described_statuses(&group.statuses)
-            } else {
-                Vec::new()
-            },
-            ..to_wire::described(group)
-        },
+        Ok(group) => {
+            let mut shown = DescribedGroup {
+                group_id,
+                authorized_operations: access
+                    .operations(asked.include_authorized_operations, Resource::Group(group_id)),
+                ..to_wire::described(group)
+            };
+            if asked.include_statuses {
+                shown.statuses = to_wire::described_statuses(&group.statuses);
+            }
+            if asked.include_topology_description {
+                descriptions::add_to(&mut shown, group.description.as_ref());
+            }
+            shown
+        }
         Err(failure) => DescribedGroup {
             group_id,
             error_code: failure.error.code(),
@@ -106,7 +115,11 @@ pub(crate) async fn describe(client: &Client, request: &Request) -> Answer {
     })
 }
 
-async fn describe_one(client: &Client, group: &str) -> Result<Described, Failure> {
+async fn describe_one(
+    client: &Client,
+    asked: &StreamsGroupDescribeRequest<'_>,
+    group: &str,
+) -> Result<Described, Failure> {
     let access = admit(client, Operation::Describe, group)?;
     if group.is_empty() {
         return Err(ErrorCode::InvalidGroupId.into());
@@ -117,7 +130,11 @@ async fn describe_one(client: &Client, group: &str) -> Result<Described, Failure
         other => return Err(error_of(other).into()),
     };
     let topics = described.topology.topics();
-    for topic in &topics {
+    let description = described
+        .description
+        .iter()
+        .filter(|_| asked.include_topology_description);
+    for topic in topics.iter().copied().chain(description.flat_map(descriptions::topics)) {
         let checked = access.check(Operation::Describe, Resource::Topic(topic));
         checked.map_err(|code| Refusal::new(code, HAS_HIDDEN_TOPICS))?;
     }

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_coordinator::streams::{
-    Assignment, Described, DescribedMember, HeartbeatReply, InternalTopic, Status, Subtopology, TaskIds,
+    Assignment, Described, DescribedMember, HeartbeatReply, InternalTopic, Status, Subtopology, TaskIds, TaskOffsets,
 };
+use klamm_metadata::config::STREAMS_ASSIGNOR;
 use klamm_wire::streams_group_describe_response as describe;
 use klamm_wire::streams_group_heartbeat_response::{self as heartbeat, StreamsGroupHeartbeatResponse};
 
@@ -29,11 +30,14 @@ pub(super) fn heartbeat<'a>(member_id: &'a str, reply: &'a HeartbeatReply) -> St
         member_id,
         member_epoch: reply.member_epoch,
         heartbeat_interval_ms: reply.interval_ms,
+        task_offset_interval_ms: reply.task_offset_interval_ms,
+        acceptable_recovery_lag: reply.acceptable_recovery_lag,
+        topology_description_required: reply.needs_description,
         status: Some(statuses.collect()),
         // A client accepts all three lists or none.
         active_tasks: assignment.map(|tasks| assigned_tasks(&tasks.active)),
         standby_tasks: assignment.map(|tasks| assigned_tasks(&tasks.standby)),
-        warmup_tasks: assignment.map(|_| Vec::new()),
+        warmup_tasks: assignment.map(|tasks| assigned_tasks(&tasks.warmup)),
         endpoint_information_epoch: reply.endpoints_epoch,
         partitions_by_user_endpoint: endpoints,
         ..Default::default()
@@ -56,10 +60,11 @@ fn partitions(topics: &BTreeMap<String, BTreeSet<i32>>) -> Vec<heartbeat::TopicP
     topics.collect()
 }
 
-/// Leaves out the group's id, its statuses and the client's permissions.
+/// Leaves out the group's id, its statuses, its topology description and the client's permissions.
 pub(super) fn described(group: &Described) -> describe::DescribedGroup<'_> {
     describe::DescribedGroup {
         group_state: group.state,
+        assignor_name: Some(STREAMS_ASSIGNOR),
         group_epoch: group.epoch,
         assignment_epoch: group.assignment_epoch,
         topology: Some(describe::Topology {
@@ -114,17 +119,28 @@ fn member(member: &DescribedMember) -> describe::Member<'_> {
             port: endpoint.port,
         }),
         client_tags: pairs(&profile.tags),
+        task_offsets: offsets(&member.offsets),
+        task_end_offsets: offsets(&member.end_offsets),
         assignment: assignment(&member.assignment),
         target_assignment: assignment(&member.target),
         ..Default::default()
     }
 }
 
+fn offsets(offsets: &TaskOffsets) -> Vec<describe::TaskOffset<'_>> {
+    let offsets = offsets.iter().map(|(task, &offset)| describe::TaskOffset {
+        subtopology_id: &task.subtopology,
+        partition: task.partition,
+        offset,
+    });
+    offsets.collect()
+}
+
 fn assignment(assignment: &Assignment) -> describe::Assignment<'_> {
     describe::Assignment {
         active_tasks: described_tasks(&assignment.active),
         standby_tasks: described_tasks(&assignment.standby),
-        warmup_tasks: Vec::new(),
+        warmup_tasks: described_tasks(&assignment.warmup),
     }
 }
 
