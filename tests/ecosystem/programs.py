@@ -14,6 +14,7 @@ import share_tools
 import spark
 import streams_groups
 import streams_smoke
+import streams_warmups
 import word_count
 from kafka_clients import CLIENTS, pinned
 from ordered_queues import check_order, check_takeover
@@ -22,7 +23,6 @@ from share_consumers import check_franz_go_tests, check_kills
 
 HERE = Path(__file__).parent
 KAFKA = next(JARS.glob("lib/kafka-clients-*.jar")).stem.removeprefix("kafka-clients-")
-NEWER_KAFKA = "4.4.0"
 
 
 def client_test(environment: str, passed: str) -> Callable[[str, Path], str]:
@@ -56,7 +56,10 @@ CHECKS: list[tuple[str, str, str, str, Callable[[str, Path], str]]] = [
     ("streams-group-queries", "Kafka Streams", KAFKA, "interactive queries and standby tasks, while each broker and an instance are killed", lambda *at: streams_groups.check_queries(*at, KAFKA)),
     ("streams-group-releases", "Kafka Streams", KAFKA, "an application shuts down, and restarts with another topology", lambda *at: streams_groups.check_releases(*at, KAFKA)),
     ("streams-group-migration", "Kafka Streams", KAFKA, "an application with joins migrates from the classic protocol and back", lambda *at: streams_groups.check_migration(*at, KAFKA)),
-    ("streams-group-static", "Kafka Streams", NEWER_KAFKA, "an instance with static members restarts", lambda *at: streams_groups.check_static_members(*at, NEWER_KAFKA)),
+    ("streams-group-static", "Kafka Streams", KAFKA, "an instance with static members restarts", lambda *at: streams_groups.check_static_members(*at, KAFKA)),
+    ("streams-group-older", "Kafka Streams", OLDER_KAFKA, "interactive queries and standby tasks, while each broker and an instance are killed", lambda *at: streams_groups.check_queries(*at, OLDER_KAFKA)),
+    ("streams-group-warmups", "Kafka Streams", KAFKA, "a new instance warms up while each broker is killed", lambda *at: streams_warmups.check_scale_out(*at, KAFKA, OLDER_KAFKA)),
+    ("streams-group-tags", "Kafka Streams", KAFKA, "warm-ups of empty stores, rack tags, and the topology description", lambda *at: streams_warmups.check_empty_state_and_tags(*at, KAFKA)),
     ("streams-smoke-classic", "Kafka Streams", KAFKA, f"classic group: {SMOKE}", lambda *at: streams_smoke.check(*at, KAFKA, "classic")),
     ("streams-smoke-group", "Kafka Streams", KAFKA, f"streams group: {SMOKE}", lambda *at: streams_smoke.check(*at, KAFKA, "streams")),
     ("connect", "Kafka Connect", KAFKA, "file to topic exactly once, and back to a file; a worker is killed, then each broker", connect.check),
