@@ -5,20 +5,16 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
-import java.util.stream.Collectors;
 import kafka.server.ControllerServer;
 import kafka.server.KafkaBroker;
 import org.apache.kafka.clients.consumer.GroupProtocol;
-import org.apache.kafka.common.acl.AccessControlEntry;
-import org.apache.kafka.common.acl.AclBinding;
-import org.apache.kafka.common.acl.AclBindingFilter;
 import org.apache.kafka.common.network.ListenerName;
 import org.apache.kafka.common.test.api.ClusterConfig;
 import org.apache.kafka.common.test.api.Type;
 import org.apache.kafka.common.utils.Utils;
 import org.apache.kafka.server.fault.FaultHandlerException;
 
-/** The cluster that a test sees. Where Kafka's version looks into its nodes, this one asks through the Kafka protocol. */
+/** The cluster that a `@ClusterTest` sees. */
 public class KlammInstance implements ClusterInstance {
     private final ClusterConfig config;
     private final Type type;
@@ -61,26 +57,10 @@ public class KlammInstance implements ClusterInstance {
     }
 
     @Override
-    public void waitTopicCreation(String topic, int count) {
-        KafkaClusterTestKit.await(
-            topic + " exists", () -> BrokerView.partitions(kit, topic).filter(all -> all.size() == count).isPresent());
+    public void ensureConsistentMetadata(Collection<KafkaBroker> brokers, Collection<ControllerServer> controllers) {
+        kit.cluster.awaitConsistentMetadata();
     }
 
-    @Override
-    public void waitTopicDeletion(String topic) {
-        KafkaClusterTestKit.await(topic + " is gone", () -> BrokerView.partitions(kit, topic).isEmpty());
-    }
-
-    @Override
-    public void waitAcls(AclBindingFilter filter, Collection<AccessControlEntry> entries) {
-        KafkaClusterTestKit.await("the ACLs are " + entries, () -> {
-            var acls = kit.admin().describeAcls(filter).values().get();
-            return acls.stream().map(AclBinding::entry).collect(Collectors.toSet()).equals(Set.copyOf(entries));
-        });
-        kit.awaitConsistentMetadata();
-    }
-
-    @Override public void ensureConsistentMetadata() { kit.awaitConsistentMetadata(); }
     @Override public void waitForReadyBrokers() { kit.waitForReadyBrokers(); }
     @Override public void shutdownBroker(int id) { kit.brokers().get(id).shutdown(); }
     @Override public void startBroker(int id) { kit.brokers().get(id).startup(); }
@@ -97,6 +77,6 @@ public class KlammInstance implements ClusterInstance {
     @Override public Set<GroupProtocol> supportedGroupProtocols() { return Set.of(GroupProtocol.values()); }
     @Override public Optional<FaultHandlerException> firstFatalException() { return Optional.empty(); }
     @Override public Optional<FaultHandlerException> firstNonFatalException() { return Optional.empty(); }
-    @Override public Map<Integer, ControllerServer> controllers() { throw BrokerView.internal("a controller's object"); }
-    @Override public String bootstrapControllers() { throw BrokerView.internal("a controller's Kafka listener"); }
+    @Override public Map<Integer, ControllerServer> controllers() { return kit.controllers(); }
+    @Override public String bootstrapControllers() { return kit.bootstrapControllers(); }
 }

@@ -6,27 +6,36 @@ import java.net.Socket;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Properties;
 import java.util.concurrent.atomic.AtomicInteger;
+import org.apache.kafka.common.utils.Utils;
+import org.apache.kafka.server.util.Csv;
 
 /** One `klamm server` process, configured with Kafka's properties. */
-final class Node {
+public final class Node {
+    public static final AtomicInteger LAUNCHES = new AtomicInteger();
     static final String HOST = "127.0.0.1";
+    private static final String JAAS_FILE = "java.security.auth.login.config";
     /** Each JVM has its own network namespace, so every port below the ephemeral range is free. */
     private static final AtomicInteger PORTS = new AtomicInteger();
 
     final int id;
-    final int kafkaPort = nextPort();
     final int grpcPort = nextPort();
-    final Properties properties = new Properties();
+    /** The settings as the test gave them. */
+    final Map<String, String> settings = new HashMap<>();
+    private final Cluster cluster;
+    private final Map<String, Integer> ports = new HashMap<>();
     private final int httpPort = nextPort();
-    private final Path folder;
     private Process process;
 
-    Node(int id, Path folder) {
+    Node(int id, Cluster cluster) {
         this.id = id;
-        this.folder = folder;
+        this.cluster = cluster;
     }
 
     private static int nextPort() {
@@ -42,18 +51,70 @@ final class Node {
         if (isRunning()) {
             return;
         }
-        var file = folder.resolve(id + ".properties");
-        var command = List.of(
+        LAUNCHES.incrementAndGet();
+        var file = cluster.folder.resolve(id + ".properties");
+        var command = new ProcessBuilder(
             System.getProperty("klamm"), "server", file.toString(),
             "--set=grpc_bind=" + HOST + ":" + grpcPort, "--set=grpc_advertised=" + HOST + ":" + grpcPort,
             "--set=http_bind=" + HOST + ":" + httpPort, "--set=disk_reserve_bytes=0", "--set=journal_bytes=4194304");
+        if (System.getProperty(JAAS_FILE) != null) {
+            command.environment().put("KAFKA_OPTS", "-D" + JAAS_FILE + "=" + System.getProperty(JAAS_FILE));
+        }
         try (var output = Files.newOutputStream(file)) {
-            properties.store(output, null);
-            var log = ProcessBuilder.Redirect.appendTo(log().toFile());
-            process = new ProcessBuilder(command).redirectErrorStream(true).redirectOutput(log).start();
+            properties().store(output, null);
+            process = command.redirectErrorStream(true).redirectOutput(ProcessBuilder.Redirect.appendTo(log().toFile())).start();
         } catch (IOException error) {
             throw new UncheckedIOException(error);
         }
+    }
+
+    /** The test's settings with real ports, plaintext between the nodes, and a listener for {@link Probe}. */
+    private Properties properties() {
+        var all = new Properties();
+        all.putAll(settings);
+        all.keySet().removeAll(List.of("advertised.listeners", "inter.broker.listener.name", "security.inter.broker.protocol"));
+        all.putAll(cluster.sharedSettings());
+        var listeners = new ArrayList<String>();
+        var protocols = new HashMap<>(Csv.parseCsvMap(settings.getOrDefault("listener.security.protocol.map", "")));
+        protocols.put("CONTROLLER", "PLAINTEXT");
+        if (has("broker")) {
+            clientListeners().keySet().forEach(name -> listeners.add(name + "://localhost:" + port(name)));
+            listeners.add(Probe.LISTENER + "://localhost:" + port(Probe.LISTENER));
+            protocols.put(Probe.LISTENER, hasAuthorizer() ? "SASL_PLAINTEXT" : "PLAINTEXT");
+        }
+        if (has("controller")) {
+            listeners.add("CONTROLLER://" + HOST + ":" + grpcPort);
+        }
+        if (hasAuthorizer()) {
+            Probe.addSuperUser(all);
+        }
+        all.put("node.id", Integer.toString(id));
+        all.put("listeners", String.join(",", listeners));
+        all.put("listener.security.protocol.map", Utils.mkString(protocols, "", "", ":", ","));
+        return all;
+    }
+
+    /** The port that the test has chosen for each listener, or 0. */
+    private Map<String, Integer> clientListeners() {
+        var listeners = new LinkedHashMap<String, Integer>();
+        for (var listener : Csv.parseCsvList(settings.get("listeners"))) {
+            listeners.put(listener.split(":")[0], Integer.parseInt(listener.substring(listener.lastIndexOf(':') + 1)));
+        }
+        listeners.remove("CONTROLLER");
+        return listeners;
+    }
+
+    synchronized int port(String listener) {
+        int chosen = clientListeners().getOrDefault(listener, 0);
+        return chosen > 0 ? chosen : ports.computeIfAbsent(listener, name -> nextPort());
+    }
+
+    boolean has(String role) {
+        return settings.get("process.roles").contains(role);
+    }
+
+    boolean hasAuthorizer() {
+        return !settings.getOrDefault("authorizer.class.name", "").isEmpty();
     }
 
     /** Fails if the node has exited, for example because it refuses a setting. */
@@ -85,6 +146,6 @@ final class Node {
     }
 
     private Path log() {
-        return folder.resolve(id + ".log");
+        return cluster.folder.resolve(id + ".log");
     }
 }

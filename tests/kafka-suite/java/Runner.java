@@ -1,97 +1,144 @@
 import java.io.BufferedReader;
-import java.io.File;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.lang.reflect.Method;
+import java.lang.reflect.Modifier;
 import java.util.Arrays;
 import java.util.List;
-import net.bytebuddy.ByteBuddy;
-import net.bytebuddy.implementation.StubMethod;
-import net.bytebuddy.matcher.ElementMatchers;
-import org.junit.platform.engine.DiscoverySelector;
+import java.util.Objects;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import kafka.server.QuorumTestHarness;
+import org.apache.kafka.common.test.Node;
+import org.junit.jupiter.api.Nested;
+import org.junit.platform.commons.annotation.Testable;
+import org.junit.platform.commons.support.AnnotationSupport;
+import org.junit.platform.commons.support.HierarchyTraversalMode;
 import org.junit.platform.engine.TestExecutionResult;
 import org.junit.platform.engine.discovery.DiscoverySelectors;
 import org.junit.platform.engine.support.descriptor.MethodSource;
 import org.junit.platform.launcher.TestExecutionListener;
 import org.junit.platform.launcher.TestIdentifier;
+import org.junit.platform.launcher.core.LauncherConfig;
 import org.junit.platform.launcher.core.LauncherDiscoveryRequestBuilder;
 import org.junit.platform.launcher.core.LauncherFactory;
 
 /**
- * The JVM's side of `run`.
+ * The JVM's side of `run`. A job is a line of tests of one class, each as CLASS#METHOD.
  *
  * <pre>
- * Runner patch FOLDER     writes the test classes that need a change
- * Runner list CLASS...    prints the jobs: CLASS#METHOD for each cluster test, or CLASS if its tests share a cluster
- * Runner                  runs the jobs on standard input; prints NAME, OUTCOME and MESSAGE for each test, and then `done`
+ * Runner CLASS...    prints the jobs
+ * Runner             runs the jobs on standard input; prints NAME, OUTCOME and MESSAGE for each case, and then `done`
  * </pre>
  */
-public class Runner {
-    public static void main(String[] arguments) throws Exception {
-        var report = System.out;
+public class Runner implements TestExecutionListener {
+    private static final PrintStream REPORT = System.out;
+    private static final int CAUSES_MAX = 5;
+    private static final int MESSAGE_CHARACTERS_MAX = 3000;
+
+    private final String className;
+    /** Whether a node has started in the current case, or was running before it. */
+    private int launchesBefore;
+    private boolean hadNodes;
+
+    private Runner(String className) {
+        this.className = className;
+    }
+
+    public static void main(String[] classes) throws Exception {
         // Tests and tools print too.
         System.setOut(System.err);
-        if (arguments.length == 0) {
-            var jobs = new BufferedReader(new InputStreamReader(System.in));
-            for (String job; (job = jobs.readLine()) != null; report.println("\ndone")) {
-                run(job, report);
-            }
-        } else if (arguments[0].equals("patch")) {
-            patch(new File(arguments[1]));
-        } else {
-            for (var name : List.of(arguments).subList(1, arguments.length)) {
-                var methods = clusterTests(name).stream().map(method -> name + "#" + method.getName()).sorted().toList();
-                (methods.isEmpty() ? List.of(name) : methods).forEach(report::println);
-            }
+        for (var name : classes) {
+            list(name);
         }
-        System.exit(0);
+        var jobs = new BufferedReader(new InputStreamReader(System.in));
+        for (String job; classes.length == 0 && (job = jobs.readLine()) != null; ) {
+            new Runner(job.split("#")[0]).run(List.of(job.split("\t")));
+            ProcessHandle.current().children().forEach(ProcessHandle::destroyForcibly);
+            REPORT.println(hasLeakedClients() ? "\ndone with leaks" : "\ndone");
+        }
+        Runtime.getRuntime().halt(0);
     }
 
-    /** Most share consumer tests end with a look at Kafka's state topic or its JVM metrics. Their other checks stay. */
-    private static void patch(File folder) throws Exception {
-        new ByteBuddy()
-            .redefine(load("org.apache.kafka.clients.consumer.ShareConsumerTest"))
-            .method(ElementMatchers.namedOneOf("verifyShareGroupStateTopicRecordsProduced", "verifyYammerMetricCount"))
-            .intercept(StubMethod.INSTANCE)
-            .make()
-            .saveIn(folder);
+    private static boolean hasLeakedClients() {
+        var names = Thread.getAllStackTraces().keySet().stream().map(Thread::getName);
+        return names.anyMatch(name -> name.matches("kafka-(admin|producer|coordinator).*|consumer_background.*|.*StreamThread.*"));
     }
 
-    private static Class<?> load(String name) throws ClassNotFoundException {
+    static Class<?> load(String name) throws ClassNotFoundException {
         return Class.forName(name, false, Runner.class.getClassLoader());
     }
 
-    private static List<Method> clusterTests(String name) throws ClassNotFoundException {
-        return Arrays.stream(load(name).getDeclaredMethods())
-            .filter(method -> Arrays.toString(method.getAnnotations()).contains("test.api.ClusterTe"))
-            .toList();
+    private static List<Method> tests(Class<?> type) {
+        return AnnotationSupport.findAnnotatedMethods(type, Testable.class, HierarchyTraversalMode.TOP_DOWN);
     }
 
-    private static void run(String job, PrintStream report) throws ClassNotFoundException {
-        var parts = job.split("#");
-        DiscoverySelector selector = DiscoverySelectors.selectClass(parts[0]);
-        for (var method : clusterTests(parts[0])) {
-            if (method.getName().equals(parts[parts.length - 1])) {
-                selector = DiscoverySelectors.selectMethod(method.getDeclaringClass(), method);
-            }
+    private static void list(String name) throws ClassNotFoundException {
+        var type = load(name);
+        if (Arrays.stream(type.getDeclaredClasses()).anyMatch(inner -> inner.isAnnotationPresent(Nested.class))) {
+            throw new IllegalStateException(name + " has nested tests, which this runner would miss");
         }
+        if (Modifier.isAbstract(type.getModifiers()) || tests(type).isEmpty()) {
+            return;
+        }
+        var hasClusterPerTest = QuorumTestHarness.class.isAssignableFrom(type)
+            || tests(type).stream().anyMatch(test -> Arrays.toString(test.getAnnotations()).contains("test.api.ClusterTe"));
+        var names = tests(type).stream().map(test -> name + "#" + test.getName()).distinct().sorted();
+        REPORT.println(names.collect(Collectors.joining(hasClusterPerTest ? "\n" : "\t")));
+    }
+
+    private void run(List<String> job) throws ClassNotFoundException {
+        var type = load(className);
+        var chosen = tests(type).stream().filter(test -> job.contains(className + "#" + test.getName()));
         var request = LauncherDiscoveryRequestBuilder.request()
-            .selectors(selector)
+            .selectors(chosen.map(test -> DiscoverySelectors.selectMethod(type, test)).toList())
+            .configurationParameter("junit.jupiter.params.displayname.default", "{displayName}.{argumentsWithNames}")
             .configurationParameter("junit.jupiter.execution.timeout.default", "5m");
-        LauncherFactory.create().execute(request.build(), new TestExecutionListener() {
-            @Override
-            public void executionFinished(TestIdentifier test, TestExecutionResult result) {
-                var error = result.getThrowable();
-                if (!test.isTest() && error.isEmpty()) {
-                    return;
-                }
-                var source = test.getSource().orElse(null);
-                var name = parts[0] + (source instanceof MethodSource method ? "#" + method.getMethodName() : "");
-                System.err.println("== " + name + " " + test.getDisplayName() + ": " + result.getStatus());
-                error.ifPresent(Throwable::printStackTrace);
-                var message = error.map(cause -> cause.toString().replaceAll("\\s+", " ")).orElse("");
-                report.println("\n" + name + "\t" + result.getStatus() + "\t" + message);
-            }
-        });
+        // Kafka's filter would silently drop the tests that it has marked as flaky.
+        var unfiltered = LauncherConfig.builder().enablePostDiscoveryFilterAutoRegistration(false);
+        LauncherFactory.create(unfiltered.build()).execute(request.build(), this);
+    }
+
+    @Override
+    public void executionStarted(TestIdentifier test) {
+        launchesBefore = Node.LAUNCHES.get();
+        hadNodes = ProcessHandle.current().children().findAny().isPresent();
+    }
+
+    @Override
+    public void executionSkipped(TestIdentifier test, String reason) {
+        report(test, "SKIPPED", "Kafka has disabled the test.");
+    }
+
+    @Override
+    public void executionFinished(TestIdentifier test, TestExecutionResult result) {
+        var error = result.getThrowable();
+        if (result.getStatus() == TestExecutionResult.Status.ABORTED) {
+            report(test, "SKIPPED", "An assumption of the test does not hold.");
+        } else if (error.isPresent()) {
+            report(test, "FAILED", describe(error.get()));
+            error.get().printStackTrace();
+        } else if (test.isTest() && (hadNodes || Node.LAUNCHES.get() > launchesBefore)) {
+            report(test, "SUCCESSFUL", "");
+        } else if (test.isTest()) {
+            report(test, "SKIPPED", "The test passes without starting a node.");
+        }
+    }
+
+    private void report(TestIdentifier test, String outcome, String message) {
+        var name = className + (test.getSource().orElse(null) instanceof MethodSource method ? "#" + method.getMethodName() : "");
+        System.err.println("== " + name + " " + test.getDisplayName() + ": " + outcome);
+        REPORT.println("\n" + name + "\t" + outcome + "\t" + message.replaceAll("\\s+", " "));
+    }
+
+    /** The error, its causes and the test's lines, which tell apart assertions that have the same text. */
+    private static String describe(Throwable error) {
+        var causes = Stream.iterate(error, Objects::nonNull, Throwable::getCause).limit(CAUSES_MAX)
+            .map(cause -> cause.getClass().getSimpleName() + ": " + cause.getMessage())
+            .collect(Collectors.joining(" <- "));
+        var lines = Arrays.stream(error.getStackTrace())
+            .filter(frame -> String.valueOf(frame.getFileName()).contains("Test."))
+            .map(frame -> " at " + frame.getFileName() + ":" + frame.getLineNumber()).distinct();
+        return causes.substring(0, Math.min(causes.length(), MESSAGE_CHARACTERS_MAX)) + lines.collect(Collectors.joining());
     }
 }

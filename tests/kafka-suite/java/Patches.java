@@ -1,0 +1,51 @@
+import static net.bytebuddy.matcher.ElementMatchers.named;
+import static net.bytebuddy.matcher.ElementMatchers.namedOneOf;
+import static net.bytebuddy.matcher.ElementMatchers.takesArguments;
+
+import java.io.File;
+import java.util.Arrays;
+import java.util.Properties;
+import net.bytebuddy.ByteBuddy;
+import net.bytebuddy.asm.Advice;
+import net.bytebuddy.dynamic.DynamicType;
+import net.bytebuddy.implementation.MethodCall;
+import net.bytebuddy.implementation.StubMethod;
+import org.apache.kafka.common.network.ListenerName;
+import org.apache.kafka.common.test.ScalaHarness;
+
+/** Writes changed copies of some of Kafka's test classes to the folder in its argument. */
+public class Patches {
+    public static void main(String[] arguments) throws Exception {
+        var folder = new File(arguments[0]);
+        // Most share consumer tests end with a look at Kafka's state topic or its JVM metrics. Their other checks stay.
+        change("org.apache.kafka.clients.consumer.ShareConsumerTest")
+            .method(namedOneOf("verifyShareGroupStateTopicRecordsProduced", "verifyYammerMetricCount"))
+            .intercept(StubMethod.INSTANCE)
+            .make().saveIn(folder);
+        change("kafka.server.QuorumTestHarness")
+            .method(named("newKRaftQuorum").and(takesArguments(2))).intercept(call("newKRaftQuorum").withThis().withAllArguments())
+            .make().saveIn(folder);
+        change("kafka.utils.TestUtils$")
+            .visit(Advice.to(Patches.class).on(named("createAdminClient")))
+            .method(named("ensureConsistentKRaftMetadata")).intercept(call("ensureConsistentKRaftMetadata").withArgument(1))
+            .method(named("pickAuthorizerForWrite")).intercept(call("pickAuthorizerForWrite").withArgument(0))
+            .make().saveIn(folder);
+        change("kafka.api.AbstractAuthorizerIntegrationTest")
+            .method(named("clientPrincipal")).intercept(call("clientPrincipal"))
+            .make().saveIn(folder);
+    }
+
+    @Advice.OnMethodEnter
+    static void beforeAdminClient(@Advice.Argument(1) ListenerName listener, @Advice.Argument(value = 2, readOnly = false) Properties settings) {
+        settings = ScalaHarness.adminSettings(listener, settings);
+    }
+
+    private static MethodCall call(String name) {
+        var methods = Arrays.stream(ScalaHarness.class.getMethods());
+        return MethodCall.invoke(methods.filter(method -> method.getName().equals(name)).findAny().orElseThrow());
+    }
+
+    private static DynamicType.Builder<?> change(String name) throws ClassNotFoundException {
+        return new ByteBuddy().redefine(Runner.load(name));
+    }
+}
