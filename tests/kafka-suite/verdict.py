@@ -30,7 +30,8 @@ class Entry(NamedTuple):
         return fnmatchcase(f".{test}", f"*.{self.tests}" if "#" in self.tests else f"*.{self.tests}#*")
 
     def expects(self, failure: str) -> bool:
-        return re.search(".*".join(map(re.escape, self.message.split("*"))), failure) is not None
+        """The message must not end within a number, because line 7 is not line 71."""
+        return re.search(".*".join(map(re.escape, self.message.split("*"))) + r"(?!\d)", failure) is not None
 
 
 class Verdict(NamedTuple):

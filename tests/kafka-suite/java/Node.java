@@ -19,6 +19,8 @@ import org.apache.kafka.server.util.Csv;
 /** One `klamm server` process, configured with Kafka's properties. */
 public final class Node {
     public static final AtomicInteger LAUNCHES = new AtomicInteger();
+    /** Tests that compare whole responses need Kafka's intervals for heartbeats and assignments. */
+    public static volatile boolean hasKafkasGroupTiming;
     static final String HOST = "127.0.0.1";
     private static final String JAAS_FILE = "java.security.auth.login.config";
     /** Each JVM has its own network namespace, so every port below the ephemeral range is free. */
@@ -57,6 +59,13 @@ public final class Node {
             System.getProperty("klamm"), "server", file.toString(),
             "--set=grpc_bind=" + HOST + ":" + grpcPort, "--set=grpc_advertised=" + HOST + ":" + grpcPort,
             "--set=http_bind=" + HOST + ":" + httpPort, "--set=disk_reserve_bytes=0", "--set=journal_bytes=4194304");
+        if (hasKafkasGroupTiming) {
+            var interval = settings.getOrDefault("group.consumer.heartbeat.interval.ms", "5000");
+            command.command().add("--set=group_consumer_reconcile_interval_ms=" + interval);
+            command.command().add("--set=group_consumer_resting_interval_ms=" + interval);
+            settings.putIfAbsent("group.consumer.assignment.interval.ms", "1000");
+            settings.putIfAbsent("group.streams.assignment.interval.ms", "1000");
+        }
         if (System.getProperty(JAAS_FILE) != null) {
             command.environment().put("KAFKA_OPTS", "-D" + JAAS_FILE + "=" + System.getProperty(JAAS_FILE));
         }
@@ -121,7 +130,7 @@ public final class Node {
     boolean isReady() throws IOException {
         if (!isRunning()) {
             var lines = Files.readAllLines(log());
-            throw new IllegalStateException("node " + id + " has exited: " + lines.get(lines.size() - 1));
+            throw new IllegalStateException("node " + id + " has exited: " + lines.get(lines.size() - 1).replace(cluster.folder + "/", ""));
         }
         try (var socket = new Socket(HOST, httpPort)) {
             socket.getOutputStream().write("GET /readyz HTTP/1.0\r\n\r\n".getBytes(StandardCharsets.US_ASCII));

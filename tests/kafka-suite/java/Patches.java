@@ -3,6 +3,7 @@ import static net.bytebuddy.matcher.ElementMatchers.namedOneOf;
 import static net.bytebuddy.matcher.ElementMatchers.takesArguments;
 
 import java.io.File;
+import java.nio.file.Files;
 import java.util.Arrays;
 import java.util.Properties;
 import net.bytebuddy.ByteBuddy;
@@ -10,11 +11,17 @@ import net.bytebuddy.asm.Advice;
 import net.bytebuddy.dynamic.DynamicType;
 import net.bytebuddy.implementation.MethodCall;
 import net.bytebuddy.implementation.StubMethod;
+import net.bytebuddy.jar.asm.ClassReader;
+import net.bytebuddy.jar.asm.ClassWriter;
+import net.bytebuddy.jar.asm.commons.ClassRemapper;
+import net.bytebuddy.jar.asm.commons.Remapper;
 import org.apache.kafka.common.network.ListenerName;
 import org.apache.kafka.common.test.ScalaHarness;
 
 /** Writes changed copies of some of Kafka's test classes to the folder in its argument. */
 public class Patches {
+    private static final String PURGE_TEST = "org.apache.kafka.streams.integration.PurgeRepartitionTopicIntegrationTest";
+
     public static void main(String[] arguments) throws Exception {
         var folder = new File(arguments[0]);
         // Most share consumer tests end with a look at Kafka's state topic or its JVM metrics. Their other checks stay.
@@ -33,6 +40,23 @@ public class Patches {
         change("kafka.api.AbstractAuthorizerIntegrationTest")
             .method(named("clientPrincipal")).intercept(call("clientPrincipal"))
             .make().saveIn(folder);
+        // Only Kafka's tests may have tiny segments. This test also sets segment.ms, which rolls them often enough.
+        replaceText(folder, PURGE_TEST, "internal.segment.bytes", "segment.index.bytes");
+    }
+
+    private static void replaceText(File folder, String className, String old, String replacement) throws Exception {
+        for (var type : Runner.load(className).getNestMembers()) {
+            var writer = new ClassWriter(0);
+            new ClassReader(type.getName()).accept(new ClassRemapper(writer, new Remapper() {
+                @Override
+                public Object mapValue(Object value) {
+                    return old.equals(value) ? replacement : value;
+                }
+            }), 0);
+            var file = folder.toPath().resolve(type.getName().replace('.', '/') + ".class");
+            Files.createDirectories(file.getParent());
+            Files.write(file, writer.toByteArray());
+        }
     }
 
     @Advice.OnMethodEnter

@@ -8,6 +8,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
+import kafka.server.GroupCoordinatorBaseRequestTest;
 import kafka.server.QuorumTestHarness;
 import org.apache.kafka.common.test.Node;
 import org.junit.jupiter.api.Nested;
@@ -89,6 +90,7 @@ public class Runner implements TestExecutionListener {
 
     private void run(List<String> job) throws ClassNotFoundException {
         var type = load(className);
+        Node.hasKafkasGroupTiming = GroupCoordinatorBaseRequestTest.class.isAssignableFrom(type);
         var chosen = tests(type).stream().filter(test -> job.contains(className + "#" + test.getName()));
         var request = LauncherDiscoveryRequestBuilder.request()
             .selectors(chosen.map(test -> DiscoverySelectors.selectMethod(type, test)).toList())

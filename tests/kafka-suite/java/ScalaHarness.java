@@ -20,6 +20,7 @@ import org.apache.kafka.clients.admin.UserScramCredentialUpsertion;
 import org.apache.kafka.common.Uuid;
 import org.apache.kafka.common.network.ListenerName;
 import org.apache.kafka.common.security.auth.KafkaPrincipal;
+import org.apache.kafka.metadata.authorizer.StandardAuthorizer;
 import org.apache.kafka.metadata.storage.Formatter;
 import org.apache.kafka.server.authorizer.Authorizer;
 import org.junit.jupiter.api.TestInfo;
@@ -69,6 +70,13 @@ public final class ScalaHarness {
     private Node configure(int id, Map<?, ?> settings) {
         var node = cluster.configure(id, settings);
         hasPrincipalsByListener |= node.settings.remove("principal.builder.class", PRINCIPALS_BY_LISTENER);
+        // These plug-ins allow or refuse every client, as the standard authorizer does with this setting.
+        var builder = node.settings.getOrDefault("principal.builder.class", "");
+        if (builder.contains("CredentialsTest$TestPrincipalBuilderReturning")) {
+            node.settings.remove("principal.builder.class");
+            node.settings.put("authorizer.class.name", StandardAuthorizer.class.getName());
+            node.settings.put("allow.everyone.if.no.acl.found", Boolean.toString(builder.endsWith("ReturningAuthorized")));
+        }
         // Klamm would also put replicas there.
         node.settings.remove("metadata.log.dir");
         return node;
