@@ -17,7 +17,7 @@ final class Cluster {
     private static final long TIMEOUT_MS = 60_000;
     /** Kafka's values for the settings whose documented defaults differ in Klamm. */
     private static final Map<String, String> KAFKA_DEFAULTS =
-        Map.of("min.insync.replicas", "1", "default.replication.factor", "1");
+        Map.of("min.insync.replicas", "1", "default.replication.factor", "1", "broker.session.timeout.ms", "9000");
 
     final String id;
     final Path folder;
