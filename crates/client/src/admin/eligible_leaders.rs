@@ -16,7 +16,7 @@ pub(super) const PARTITIONS_PER_PAGE: i32 = 2000;
 pub struct EligibleLeaders {
     /// Replicas that have every committed record.
     pub eligible: Vec<NodeId>,
-    /// Replicas that were eligible until an unclean shutdown.
+    /// Replicas that were eligible until an unclean shutdown. If a leaderless partition has none, its last leader.
     pub last_known: Vec<NodeId>,
 }
 

@@ -225,7 +225,8 @@ pub fn classic_leave(draft: &mut Draft<'_>, id: CallId, call: &Leave) {
             is_first.then_some(found).ok_or(ErrorCode::UnknownMemberId)
         });
         members.push(LeftMember {
-            member: found.as_ref().unwrap_or(&member.member).clone(),
+            // Java's admin client looks up each result by the ids that it has sent.
+            member: member.member.clone(),
             instance: member.instance.clone(),
             error: found.as_ref().err().copied().unwrap_or(ErrorCode::None),
         });

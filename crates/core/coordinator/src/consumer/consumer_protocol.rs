@@ -51,6 +51,12 @@ pub fn assigned(assignment: &Bytes, topics: &Topics) -> Option<PartitionsByTopic
     Some(assigned)
 }
 
+/// Whether an assignment carries data besides its partitions.
+pub fn has_user_data(assignment: &Bytes) -> bool {
+    let decoded = decode_consumer_protocol::<ConsumerProtocolAssignment<'_>>(assignment);
+    decoded.is_ok_and(|assignment| assignment.user_data.is_some_and(|data| !data.is_empty()))
+}
+
 /// Encodes an assignment, in the version of the member's subscription.
 pub fn assignment(partitions: &PartitionsByTopic, metadata: &Bytes, topics: &Topics) -> Bytes {
     let highest = <ConsumerProtocolAssignment<'_> as Encode>::VERSIONS.max;

@@ -238,6 +238,7 @@ fn described_with_what_a_member_holds_and_should_hold() {
         (reply.error, reply.state.as_str(), reply.members.len()),
         (ErrorCode::GroupIdNotFound, "", 0)
     );
+    assert_eq!(reply.message, Some(format!("Group {} not found.", reply.group)));
 }
 
 #[test]

@@ -82,7 +82,7 @@ fn validate(call: &ConsumerHeartbeat) -> Result<(), Refusal> {
         return invalid("the member id is empty");
     }
     if is_blank(&call.group) {
-        return invalid("the group id is empty");
+        return invalid("GroupId can't be empty.");
     }
     if call.instance.as_deref().is_some_and(is_blank) {
         return invalid("the instance id is empty");

@@ -29,6 +29,9 @@ use super::heartbeat::{Refusal, arm, consumer};
 use super::member::{Member, MemberState};
 use super::reconcile::without_epochs;
 
+/// These assignors read no user data from an assignment, so any that a client puts there can be dropped.
+const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
+
 /// Converts a classic group, because a KIP-848 member joins it.
 pub(super) fn to_consumer(draft: &mut Draft<'_>, group: &classic::Group) -> Result<(), Refusal> {
     let name = draft.name().to_owned();
@@ -47,6 +50,12 @@ pub(super) fn to_consumer(draft: &mut Draft<'_>, group: &classic::Group) -> Resu
     if group.member_count() > draft.settings.consumer_members_max {
         return refuse("the classic group of this name has too many members");
     }
+    if needs_user_data(group) {
+        return refuse(&format!(
+            "Cannot upgrade classic group {name:.249} to consumer group because an unsupported custom assignor is in use. \
+             Please refer to the documentation or switch to a default assignor before re-attempting the upgrade."
+        ));
+    }
     let Some(members) = converted(group, draft.topics) else {
         return refuse("the subscriptions or assignments of the classic group of this name cannot be decoded");
     };
@@ -61,6 +70,15 @@ pub(super) fn to_consumer(draft: &mut Draft<'_>, group: &classic::Group) -> Resu
         arm(draft, id, Timer::Session, session);
     }
     Ok(())
+}
+
+/// The coordinator cannot compute the user data of a custom assignor, such as that of Kafka Streams.
+fn needs_user_data(group: &classic::Group) -> bool {
+    let is_standard = group.protocol().is_some_and(|name| STANDARD_ASSIGNORS.contains(&name));
+    !is_standard
+        && group
+            .members()
+            .any(|member| consumer_protocol::has_user_data(&member.assignment))
 }
 
 /// The members for the new group; `None` if the metadata of one cannot be decoded.

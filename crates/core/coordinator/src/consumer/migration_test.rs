@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_types::ErrorCode;
+use klamm_wire::{ConsumerProtocolAssignment, encode_versioned};
 
 use super::classic_test::{assignment, beat, join_reply, joins, metadata, mixed, world};
 use super::test_world::{
@@ -125,6 +126,30 @@ fn a_classic_group_that_cannot_be_converted_stays() {
         assert!(matches!(world.shard.group(GROUP), Some(AnyGroup::Classic(_))));
     }
     assert_eq!(refused(&mut world, &heartbeat("x", 7)), ErrorCode::GroupIdNotFound);
+}
+
+#[test]
+fn only_the_user_data_of_a_custom_assignor_prevents_a_conversion() {
+    for (assignor, data, expected) in [
+        ("stream", "tasks", ErrorCode::GroupIdNotFound),
+        ("custom", "", ErrorCode::None),
+        ("cooperative-sticky", "previous partitions", ErrorCode::None),
+    ] {
+        let mut record = classic_group();
+        let Record::ClassicGroup { value: Some(value), .. } = &mut record else {
+            panic!("a group");
+        };
+        let assigned = ConsumerProtocolAssignment {
+            assigned_partitions: Vec::new(),
+            user_data: Some(data.into()),
+        };
+        value.protocol = Some(assignor.to_owned());
+        value.members[1].assignment = encode_versioned(&assigned, 1).unwrap();
+        let mut world = world();
+        world.write(record);
+        assert_eq!(world.beat(&join("a", &["t"])).error, expected, "{assignor}");
+        assert_eq!(world.group().is_some(), expected == ErrorCode::None, "{assignor}");
+    }
 }
 
 /// JoinGroups that wait in the classic group are answered, and the members join again.

@@ -95,7 +95,10 @@ pub fn describe(draft: &mut Draft<'_>, id: CallId) {
         },
         Some(AnyGroup::Classic(_) | AnyGroup::Share(_) | AnyGroup::Streams(_)) | None => DescribedConsumerGroup {
             error: ErrorCode::GroupIdNotFound,
-            message: Some(format!("there is no consumer group {}", draft.name())),
+            message: Some(match draft.before() {
+                Some(_) => format!("Group {:.249} is not a consumer group.", draft.name()),
+                None => format!("Group {:.249} not found.", draft.name()),
+            }),
             group: draft.name().to_owned(),
             state: String::new(),
             group_epoch: 0,

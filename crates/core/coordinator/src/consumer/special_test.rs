@@ -10,9 +10,10 @@ use super::test_world::{
     subscription, target, told,
 };
 use crate::TopicsAge;
-use crate::call::{ConsumerHeartbeat, PartitionsByTopic};
+use crate::call::{Call, ConsumerHeartbeat, Leave, LeavingMember, PartitionsByTopic};
 use crate::history::{Happened, Removal};
 use crate::record::{AssignedPartitions, ConsumerCurrent, ConsumerMember, ConsumerRegex, RecordsOf};
+use crate::reply::{Left, LeftMember, Reply};
 use crate::settings::Settings;
 use crate::testing::{Bench, topics};
 
@@ -121,6 +122,30 @@ fn a_static_member_leaves_for_good() {
     assert_eq!(world.beat(&of_instance(heartbeat("a", -1))), told("a", -1, 0, None));
     assert!(world.group().unwrap().is_empty());
     assert_eq!(world.beat(&of_instance(join("b", &["t"]))).error, ErrorCode::None);
+}
+
+#[test]
+fn the_removal_of_a_static_member_is_reported_with_the_ids_of_the_request() {
+    let mut world = world();
+    let joining = of_instance(join("a", &["t"]));
+    world.beat(&joining);
+    let members = vec![LeavingMember {
+        member: String::new(),
+        instance: joining.instance.clone(),
+        reason: None,
+    }];
+    let reply = world.answer(Call::Leave(Leave {
+        group: GROUP.to_owned(),
+        members,
+    }));
+    let error = ErrorCode::None;
+    let members = vec![LeftMember {
+        member: String::new(),
+        instance: joining.instance,
+        error,
+    }];
+    assert_eq!(reply, Reply::Leave(Left { error, members }));
+    assert!(world.group().unwrap().is_empty());
 }
 
 /// The static member returns after another one has joined, so it gets fewer partitions than before.

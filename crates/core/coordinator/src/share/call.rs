@@ -128,7 +128,7 @@ impl Heartbeat {
         let cause = if is_blank(&self.member) || self.member.chars().count() > MEMBER_ID_CHARS_MAX {
             "the member id must have 1 to 36 characters"
         } else if is_blank(group) {
-            "the group id is empty"
+            "GroupId can't be empty."
         } else if self.rack.as_deref().is_some_and(is_blank) {
             "the rack id is empty"
         } else if self.member_epoch < -1 {

@@ -187,7 +187,7 @@ impl Heartbeat {
         Some(if is_blank(&self.member) {
             "the member id is empty"
         } else if is_blank(group) {
-            "the group id is empty"
+            "GroupId can't be empty."
         } else if self.instance.as_deref().is_some_and(is_blank) {
             "the instance id is empty"
         } else if self.rack.as_deref().is_some_and(is_blank) {
@@ -204,8 +204,6 @@ impl Heartbeat {
             "a joining member must send empty lists of active, standby and warm-up tasks"
         } else if joins && self.topology.is_none() {
             "a joining member must send its topology"
-        } else if joins && self.process.as_deref().is_none_or(is_blank) {
-            "a joining member must state its process id"
         } else if !joins && self.topology.is_some() {
             "only a joining member may send a topology"
         } else if lists_sent != 0 && lists_sent != lists.len() {

@@ -69,7 +69,9 @@ fn check(overlay: &Overlay, update: &FeatureUpdate, controllers: &[ControllerFea
     let refuse = |text: String| Err(Refusal::new(ErrorCode::InvalidUpdateVersion, text));
     let (name, level) = (&update.name, update.max_level);
     let Some(feature) = FEATURES.iter().find(|feature| feature.name == *name) else {
-        return refuse(format!("there is no feature {name}"));
+        return refuse(format!(
+            "There is no feature {name}. The controller does not support this feature."
+        ));
     };
     let current = overlay.image().features().get(name).copied().unwrap_or(0);
     if level == current {

@@ -357,7 +357,9 @@ fn needs_restart(node: &[NodeSetting], name: &str) -> Option<RequestError> {
         (None, None) if dotted.ends_with("store.location") => ": a replaced file takes effect by itself".to_owned(),
         (None, None) => ": set it in the node's own settings".to_owned(),
     };
-    let text = format!("{dotted:.200} is read only at startup{advice}");
+    let text = format!(
+        "Cannot update these configs dynamically: [{dotted:.200}]. {dotted:.200} is read only at startup{advice}"
+    );
     Some(refusal(ErrorCode::InvalidRequest, text))
 }
 

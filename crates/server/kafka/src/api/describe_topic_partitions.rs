@@ -183,8 +183,16 @@ impl<'a> Pager<'a> {
             replica_nodes: ids(&state.replicas),
             isr_nodes: ids(&state.isr),
             eligible_leader_replicas: Some(ids(&state.elr)),
-            last_known_elr: Some(state.last_known_elr.iter().map(|last| last.broker.0).collect()),
+            last_known_elr: Some(last_known(state)),
             offline_replicas: brokers::offline(self.client, self.image, state),
         }
     }
+}
+
+/// Kafka names the last leader of a leaderless partition here. That replica was the last to move from the ISR to the ELR.
+fn last_known(state: &PartitionState) -> Vec<i32> {
+    if state.leader.is_none() && state.last_known_elr.is_empty() {
+        return state.elr.last().map(|broker| broker.0).into_iter().collect();
+    }
+    state.last_known_elr.iter().map(|known| known.broker.0).collect()
 }

@@ -226,10 +226,7 @@ pub(crate) async fn consumer_heartbeat(client: &Client, request: &Request) -> An
     let named = asked.topic_partitions.iter().flatten();
     check_partitions(named.map(|topic| ("", topic.partitions.len())))?;
     let call = consumer_call(client, request, &asked);
-    let reply = match refuse_heartbeat(&call) {
-        Some(refused) => refused,
-        None => coordinated(client, call).await,
-    };
+    let reply = coordinated(client, call).await;
     let assignment = reply.assignment.as_ref().map(|assignment| Assignment {
         topic_partitions: assignment
             .iter()
@@ -254,6 +251,9 @@ async fn coordinated(client: &Client, call: ConsumerHeartbeat) -> ConsumerHeartb
     let access = client.access();
     let result = match check(&access, &call) {
         Ok(()) => {
+            if let Some(refused) = refuse_heartbeat(&call) {
+                return refused;
+            }
             let call = Box::new(call);
             let call = match access.reader() {
                 Some(reader) => Call::ConsumerHeartbeatOf(reader, call),

@@ -93,7 +93,7 @@ fn filter(asked: &DescribeClientQuotasRequest<'_>) -> Result<Filter, RequestErro
     }
     if filter.len() > 1 && filter.contains_key(&EntityType::Ip) {
         return Err(invalid(
-            "an ip filter cannot be combined with a user or client-id filter".to_owned(),
+            "Invalid entity filter component combination: an ip filter cannot be combined with a user or client-id filter".to_owned(),
         ));
     }
     Ok(filter)

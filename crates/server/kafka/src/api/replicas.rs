@@ -137,17 +137,22 @@ pub(crate) async fn alter_directories(client: &Client, request: &Request) -> Ans
         let code = |(&key, &id)| (key, check_in_place(&image, (node, own.len()), key, id).code());
         targets.iter().map(code).collect()
     };
-    let results = entries.into_iter().map(|(topic, checked)| {
-        let result =
-            |(&partition_index, key): (&i32, Result<TopicPartition, ErrorCode>)| AlterReplicaLogDirPartitionResult {
-                partition_index,
-                error_code: key.map_or_else(|code| code.code(), |key| codes[&key]),
-            };
-        AlterReplicaLogDirTopicResult {
-            topic_name: topic.name,
-            partitions: topic.partitions.iter().zip(checked).map(result).collect(),
+    // A topic has one result, even if its partitions go to several directories.
+    let mut by_topic: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for (topic, checked) in entries {
+        for (&partition_index, key) in topic.partitions.iter().zip(checked) {
+            by_topic
+                .entry(topic.name)
+                .or_default()
+                .push(AlterReplicaLogDirPartitionResult {
+                    partition_index,
+                    error_code: key.map_or_else(|code| code.code(), |key| codes[&key]),
+                });
         }
-    });
+    }
+    let results = by_topic
+        .into_iter()
+        .map(|(topic_name, partitions)| AlterReplicaLogDirTopicResult { topic_name, partitions });
     request.answer(&AlterReplicaLogDirsResponse {
         results: results.collect(),
         ..Default::default()

@@ -239,6 +239,24 @@ async fn a_permission_that_is_withdrawn_counts_for_requests_that_wait() {
     assert_eq!((partition.error_code, records), (refused, Some(0)));
 }
 
+#[tokio::test]
+async fn a_heartbeat_is_authorised_before_it_is_validated() {
+    let invalid = ConsumerGroupHeartbeatRequest {
+        group_id: "g",
+        ..Default::default()
+    };
+    for (access, expected) in [
+        (ON, ErrorCode::GroupAuthorizationFailed),
+        (AccessSettings::default(), ErrorCode::InvalidRequest),
+    ] {
+        let reply = front(world(&[]), access).await.call(&invalid, 1).await;
+        assert_eq!(
+            reply.read::<ConsumerGroupHeartbeatRequest<'_>>().error_code,
+            expected.code()
+        );
+    }
+}
+
 /// The coordinator needs to know whose pattern it is, because it also looks at topics that are created later.
 #[tokio::test]
 async fn the_coordinator_learns_who_subscribes() {

@@ -386,7 +386,7 @@ async fn what_no_controller_needs_to_decide() {
     for (kind, name, operation, setting, code, text) in [
         (4, "", SET, "node.id", 42, "node.id is read only at startup"),
         (4, "", SET, "node_id", 42, "node.id is read only at startup"),
-        (4, "1", SET, "node.id", 42, "node.id is read only at startup"),
+        (4, "1", SET, "node.id", 42, "configs dynamically: [node.id]"),
         (4, "1", SET, "listener.name.a.ssl.client.auth", 42, "only at startup"),
         (4, "2", SET, "no.such", 42, "cannot be set for a single broker"),
         (4, "2", SET, "cordoned.log.dirs", 42, "must be *"),

@@ -146,11 +146,11 @@ async fn replicas_can_only_be_assigned_to_the_one_data_directory() {
         front.fake.with(|state| state.data_directory.path = "/data".to_owned());
         let id = klamm_types::DirectoryId::from_u128(1);
         front.fake.with(|state| state.data_directory.id = Some(id));
-        let topics = vec![AlterReplicaLogDirTopic {
-            name: "t",
-            partitions: vec![0, 1, 2],
-        }];
-        let dirs = vec![AlterReplicaLogDir { path, topics }];
+        let entry = |partitions| AlterReplicaLogDir {
+            path,
+            topics: vec![AlterReplicaLogDirTopic { name: "t", partitions }],
+        };
+        let dirs = vec![entry(vec![0, 1]), entry(vec![2])];
         let answer = front.call(&AlterReplicaLogDirsRequest { dirs }, 2).await;
         let answer = answer.read::<AlterReplicaLogDirsRequest<'_>>();
         let codes = answer.results[0].partitions.iter().map(|one| one.error_code);

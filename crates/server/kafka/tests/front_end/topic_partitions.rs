@@ -134,7 +134,7 @@ async fn a_leaderless_partition_is_described_without_an_error() {
         &[Part {
             leader: -1,
             isr: vec![],
-            elr: vec![2],
+            elr: vec![9, 2],
             ..Part::of(&[2, 9])
         }],
     );
@@ -159,8 +159,8 @@ async fn a_leaderless_partition_is_described_without_an_error() {
             leader_epoch: 5,
             replica_nodes: vec![2, 9],
             isr_nodes: vec![],
-            eligible_leader_replicas: Some(vec![2]),
-            last_known_elr: Some(vec![]),
+            eligible_leader_replicas: Some(vec![9, 2]),
+            last_known_elr: Some(vec![2]),
             offline_replicas: vec![9],
         }],
         topic_authorized_operations: 3576,

@@ -305,17 +305,24 @@ fn a_new_coordinator_describes_the_group_before_any_heartbeat() {
 }
 
 #[test]
+fn a_member_may_join_without_a_process_id() {
+    let mut call = Thread::new("a1").request();
+    call.process = None;
+    assert_eq!(call.validate("g"), Ok(()));
+    assert_eq!(call.validate("").unwrap_err().message, "GroupId can't be empty.");
+}
+
+#[test]
 fn invalid_heartbeats_are_refused() {
     let mut bench = bench(2, 0);
     let [mut thread] = started(&mut bench, ["a1"]);
     let unknown = || Some(TaskIds::from([("9".to_owned(), [0].into())]));
-    let joins: [&dyn Fn(&mut Heartbeat); 9] = [
+    let joins: [&dyn Fn(&mut Heartbeat); 8] = [
         &|call| call.member.clear(),
         &|call| call.instance = Some(String::new()),
         &|call| call.rebalance_timeout_ms = -1,
         &|call| call.active = unknown(),
         &|call| call.topology = None,
-        &|call| call.process = None,
         &|call| call.offsets = Some((0..=20_000).map(|it| (task("1", it), 0)).collect()),
         &|call| call.tags = Some(vec![(String::new(), String::new()); 10_000]),
         &|call| call.topology.as_mut().unwrap().subtopologies[0].source_patterns = vec![".*".to_owned()],

@@ -264,7 +264,10 @@ fn a_level_must_exist_and_never_goes_back() {
         let text = format!("klamm.metadata.level has levels 1 to {MAX} on the active controller, not {level}");
         assert_eq!(ask(METADATA_LEVEL, level, UpgradeType::Upgrade), refused(&text));
     }
-    assert_eq!(ask("x", 1, UpgradeType::Upgrade), refused("there is no feature x"));
+    assert_eq!(
+        ask("x", 1, UpgradeType::Upgrade),
+        refused("There is no feature x. The controller does not support this feature.")
+    );
     for kind in [
         UpgradeType::Upgrade,
         UpgradeType::SafeDowngrade,

@@ -76,7 +76,7 @@ fn flaw(asked: &Update<'_>) -> Option<&'static str> {
     let description = &asked.topology_description;
     let mut stores = description.global_stores.iter();
     Some(if asked.group_id.is_empty() {
-        "the group id is empty"
+        "GroupId can't be empty."
     } else if asked.member_id.is_empty() {
         "the member id is empty"
     } else if nodes(description).any(|node| !matches!(node.node_type, SOURCE | PROCESSOR | SINK)) {
