@@ -104,10 +104,10 @@ pub(crate) async fn heartbeat(client: &Client, request: &Request) -> Answer {
 
 async fn send_heartbeat(client: &Client, group: &str, heartbeat: Heartbeat) -> Result<Response, Failure> {
     let access = admit(client, Operation::Read, group)?;
-    heartbeat.validate(group)?;
     for topic in heartbeat.subscribed_names.iter().flatten() {
         access.check(Operation::Describe, Resource::Topic(topic))?;
     }
+    heartbeat.validate(group)?;
     coordinate(client, group, share::Request::Heartbeat(heartbeat)).await
 }
 

@@ -266,6 +266,10 @@ async fn filters_select_entities() {
         };
         let reply = front.call(&request, 1).await;
         let response = reply.read::<DescribeClientQuotasRequest<'_>>();
+        if request.components.iter().any(|component| component.entity_type == "ip") {
+            let message = response.error_message.unwrap();
+            assert!(message.starts_with("Invalid entity filter"), "{message}");
+        }
         let values = response
             .entries
             .map(|entries| entries.iter().map(|entry| entry.values[0].value.0).collect::<Vec<_>>());

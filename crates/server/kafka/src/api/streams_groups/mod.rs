@@ -50,10 +50,10 @@ pub(crate) async fn heartbeat(client: &Client, request: &Request) -> Answer {
 
 async fn send_heartbeat(client: &Client, group: &str, heartbeat: Heartbeat) -> Result<HeartbeatReply, Failure> {
     let access = admit(client, Operation::Read, group)?;
-    heartbeat.validate(group)?;
     for topic in heartbeat.topology.iter().flat_map(|topology| topology.topics()) {
         access.check(Operation::Describe, Resource::Topic(topic))?;
     }
+    heartbeat.validate(group)?;
     let call = Call::StreamsHeartbeat {
         group: group.to_owned(),
         heartbeat: Box::new(heartbeat),
