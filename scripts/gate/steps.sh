@@ -16,7 +16,7 @@ EXCUSED_SKIPS=(
   # Limits of third-party clients.
   'kafka-python 2.0 has no static members' 'kafka-python 2.3 calls acks=0 records sent' 'needs a token endpoint'
   # Tests that this project does not own.
-  'acceptance: ' 'Kafka may have disabled it'
+  'acceptance: '
 )
 rust='Cargo.toml,Cargo.lock,crates,proto,tests/Cargo.toml,tests/*.rs,tests/data'
 python=deploy/python,tests/lib,tests/clients,tests/runbooks,tests/data
