@@ -81,7 +81,9 @@ class Lists:
         if result.failures:
             return Verdict("failed", next(entry.reason for entry in known if any(map(entry.expects, result.failures))))
         problem = "" if all(entry.may_pass for entry in known) else "does not fail, but known-failures.txt lists it"
-        return Verdict("passed", "", problem) if result.passed_cases else Verdict("not run", result.skip_reason, problem)
+        if result.passed_cases:
+            return Verdict("passed", "", problem)
+        return Verdict("not run", result.skip_reason, problem)
 
 
 def tables(verdicts: dict[str, Verdict], modules: dict[str, str]) -> Iterator[str]:

@@ -178,6 +178,7 @@ final class Views {
             "getLeaderEpoch", call -> state.leaderEpoch(),
             "isLeader", call -> state.leaderId() == node.id,
             "leaderReplicaIdOpt", call -> Option.apply(state.leaderId()),
+            "leaderIdIfLocal", call -> Option.when(state.leaderId() == node.id, () -> node.id),
             "leaderLogIfLocal", call -> Option.when(state.leaderId() == node.id, () -> log))));
     }
 
