@@ -5,6 +5,7 @@ import static net.bytebuddy.matcher.ElementMatchers.takesArguments;
 import java.io.File;
 import java.nio.file.Files;
 import java.util.Arrays;
+import java.util.Map;
 import java.util.Properties;
 import net.bytebuddy.ByteBuddy;
 import net.bytebuddy.asm.Advice;
@@ -40,17 +41,17 @@ public class Patches {
         change("kafka.api.AbstractAuthorizerIntegrationTest")
             .method(named("clientPrincipal")).intercept(call("clientPrincipal"))
             .make().saveIn(folder);
-        // Only Kafka's tests may have tiny segments. This test also sets segment.ms, which rolls them often enough.
-        replaceText(folder, PURGE_TEST, "internal.segment.bytes", "segment.index.bytes");
+        // Klamm has no setting for tiny segments, but an index of 10 bytes is always full and has the same effect.
+        replaceText(folder, PURGE_TEST, Map.of("internal.segment.bytes", "delete.retention.ms", "segment.ms", "segment.index.bytes"));
     }
 
-    private static void replaceText(File folder, String className, String old, String replacement) throws Exception {
+    private static void replaceText(File folder, String className, Map<Object, Object> replacements) throws Exception {
         for (var type : Runner.load(className).getNestMembers()) {
             var writer = new ClassWriter(0);
             new ClassReader(type.getName()).accept(new ClassRemapper(writer, new Remapper() {
                 @Override
                 public Object mapValue(Object value) {
-                    return old.equals(value) ? replacement : value;
+                    return value == null ? null : replacements.getOrDefault(value, value);
                 }
             }), 0);
             var file = folder.toPath().resolve(type.getName().replace('.', '/') + ".class");
