@@ -27,9 +27,11 @@ pub fn builder(client: &Client, group: &str) -> ConsumerBuilder {
         .heartbeat_interval(Duration::from_millis(100))
 }
 
+/// The offsets of the scene's topic. A member also commits its starting offsets in any other subscribed topic.
 pub async fn committed(scene: &Scene) -> Vec<i64> {
     let offsets = scene.client.admin().list_group_offsets(&scene.group).await.unwrap();
-    offsets.values().map(|committed| committed.offset.0).collect()
+    let own = offsets.iter().filter(|(partition, _)| *partition.topic == *scene.topic);
+    own.map(|(_, committed)| committed.offset.0).collect()
 }
 
 #[tokio::test]
