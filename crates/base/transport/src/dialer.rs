@@ -16,6 +16,7 @@ use tower::Service;
 
 use crate::channel::{self, BadAddress, endpoint};
 use crate::cut::Cuttable;
+use crate::hang_ups::HangUps;
 use crate::kept::{Kept, time_call};
 use crate::names::Name;
 use crate::network::{self, Network};
@@ -79,6 +80,11 @@ impl Dialer {
     /// The round trips to the nodes that have a [kept](Dialer::kept) connection.
     pub fn round_trips(&self) -> &RoundTrips {
         &self.round_trips
+    }
+
+    /// The nodes that have closed one of this dialer's TCP connections.
+    pub fn hang_ups(&self) -> &HangUps {
+        &self.kept.hang_ups
     }
 
     /// A channel that never uses TLS, and connects when it is first used.
@@ -196,17 +202,20 @@ impl Dialer {
         traffic: Arc<Traffic>,
     ) -> impl Service<Uri, Response = Dialled, Error = io::Error, Future: Send> + Send + 'static + use<> {
         let secured = self.secured.clone();
+        let hang_ups = self.hang_ups().clone();
         let options = self.options(node, tcp);
         tower::service_fn(move |uri: Uri| {
             let (secured, traffic) = (secured.clone(), Arc::clone(&traffic));
+            let hang_ups = hang_ups.clone();
             let host = uri.host().unwrap_or_default().to_owned();
             let tcp = options();
             let opening = timeout(tcp.timeout, async move {
                 let mut stream = tcp.connect(uri).await.map_err(io::Error::other)?.into_inner();
                 stream.write_all(preface).await?;
+                let stream = Watched::new(stream, traffic).reporting(node, hang_ups);
                 let stream = match secured {
-                    None => NodeStream::Plain(Watched::new(stream, traffic)),
-                    Some(secured) => secured.connect(stream, traffic, node, host).await?,
+                    None => NodeStream::Plain(stream),
+                    Some(secured) => secured.connect(stream, node, host).await?,
                 };
                 Ok(TokioIo::new(stream))
             });
@@ -218,16 +227,15 @@ impl Dialer {
 impl Secured {
     async fn connect(
         &self,
-        stream: Cuttable,
-        traffic: Arc<Traffic>,
+        stream: Watched<Cuttable>,
         node: NodeId,
         host: String,
     ) -> io::Result<NodeStream<Watched<Cuttable>>> {
-        let address = stream.socket().peer_addr()?.ip();
+        let address = stream.get_ref().socket().peer_addr()?.ip();
         let told = Arc::clone(&self.told);
         let meant = Meant { node, host, told };
         // This node only dials addresses from its settings and the metadata.
         self.nodes.add(address);
-        tls::connect(&self.certificates, Watched::new(stream, traffic), meant).await
+        tls::connect(&self.certificates, stream, meant).await
     }
 }

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 
 use crate::channel::BadAddress;
+use crate::hang_ups::HangUps;
 use crate::round_trips::RoundTrips;
 
 /// The pause between two measurements of a peer. It grows with the number of peers, which bounds an idle node's work.
@@ -27,6 +28,7 @@ type Peer = (NodeId, String);
 #[derive(Default)]
 pub(crate) struct Kept {
     channels: Mutex<BTreeMap<Peer, Entry>>,
+    pub hang_ups: HangUps,
 }
 
 struct Entry {
@@ -58,6 +60,7 @@ impl Kept {
             peer,
             channel.clone(),
             round_trips.clone(),
+            self.hang_ups.clone(),
         ));
         Ok(channel)
     }
@@ -73,11 +76,24 @@ impl Kept {
     }
 }
 
-async fn measure(kept: Weak<Kept>, peer: Peer, channel: Channel, round_trips: RoundTrips) {
+async fn measure(kept: Weak<Kept>, peer: Peer, channel: Channel, round_trips: RoundTrips, hang_ups: HangUps) {
     let node = peer.0;
     while let Some(pause) = kept.upgrade().and_then(|kept| kept.next_pause(&peer)) {
-        round_trips.measure(node, || time_call(channel.clone(), node)).await;
-        sleep(pause).await;
+        // Only a call that began after a hang-up shows that the node is alive.
+        let has_hung_up = hang_ups.contains(node);
+        let call = || async {
+            let took = time_call(channel.clone(), node).await?;
+            if has_hung_up {
+                hang_ups.clear(node);
+            }
+            Some(took)
+        };
+        round_trips.measure(node, call).await;
+        if has_hung_up {
+            sleep(pause).await;
+        } else {
+            let _ = timeout(pause, hang_ups.until_noted(node)).await;
+        }
     }
     round_trips.forget(node);
 }

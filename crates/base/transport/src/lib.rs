@@ -6,6 +6,7 @@
 pub mod channel;
 pub mod cut;
 mod dialer;
+mod hang_ups;
 mod identity;
 mod kept;
 mod log_interval;
@@ -21,6 +22,7 @@ mod wall_clock;
 
 pub use channel::{BadAddress, plain_cause};
 pub use dialer::Dialer;
+pub use hang_ups::HangUps;
 pub use identity::{IdentityService, NodeIdentity, OtherCluster};
 pub use log_interval::is_due;
 pub use network::{Network, Socket};

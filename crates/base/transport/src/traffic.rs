@@ -9,10 +9,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use klamm_types::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::transport::server::Connected;
+
+use crate::HangUps;
 
 /// The most that an idle connection carries in a second: pings and their answers.
 const IDLE_BYTES_PER_SECOND: u64 = 256;
@@ -129,11 +132,38 @@ impl Traffic {
 pub struct Watched<S> {
     stream: S,
     traffic: Arc<Traffic>,
+    /// The node that was dialled, and the place for its hang-up.
+    dialled: Option<(NodeId, HangUps)>,
 }
 
 impl<S> Watched<S> {
     pub fn new(stream: S, traffic: Arc<Traffic>) -> Watched<S> {
-        Watched { stream, traffic }
+        Watched {
+            stream,
+            traffic,
+            dialled: None,
+        }
+    }
+
+    pub(crate) fn reporting(mut self, node: NodeId, hang_ups: HangUps) -> Watched<S> {
+        self.dialled = Some((node, hang_ups));
+        self
+    }
+
+    pub(crate) fn get_ref(&self) -> &S {
+        &self.stream
+    }
+
+    fn note_hang_up(&mut self) {
+        if let Some((node, hang_ups)) = self.dialled.take() {
+            hang_ups.note(node);
+        }
+    }
+
+    fn note_error(&mut self, error: &io::Error) {
+        if matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) {
+            self.note_hang_up();
+        }
     }
 }
 
@@ -149,10 +179,12 @@ impl<S> Connected for Watched<S> {
 impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
+        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer)).inspect_err(|error| self.note_error(error))?;
         let read = buffer.filled().len() - before;
         if read > 0 {
             self.traffic.read(read);
+        } else if buffer.remaining() > 0 {
+            self.note_hang_up();
         }
         Poll::Ready(Ok(()))
     }
@@ -160,7 +192,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
+        let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes));
+        let written = written.inspect_err(|error| self.note_error(error))?;
         self.traffic.wrote(written);
         Poll::Ready(Ok(written))
     }
@@ -170,7 +203,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         cx: &mut Context<'_>,
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, pieces))?;
+        let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, pieces));
+        let written = written.inspect_err(|error| self.note_error(error))?;
         self.traffic.wrote(written);
         Poll::Ready(Ok(written))
     }
@@ -184,6 +218,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // The peer's close is now only a reply.
+        self.dialled = None;
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

@@ -37,6 +37,7 @@ pub(super) fn settings(config: &NodeConfig) -> anyhow::Result<Settings> {
         fetch_sessions_max: config.max_incremental_fetch_session_cache_slots,
         share_sessions_max: config.group_share_max_share_sessions,
         prompted_clients: config.prompted_clients,
+        failover_hold: Duration::from_millis(config.failover_hold_ms),
         ..Settings::default()
     })
 }

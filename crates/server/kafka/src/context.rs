@@ -18,6 +18,7 @@ use klamm_metadata::config::BrokerOverrides;
 use klamm_security::Principal;
 use klamm_security::sasl::token::TOKEN_BYTES_MAX;
 use klamm_trace::Tracer;
+use klamm_transport::HangUps;
 use klamm_types::Moment;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -77,6 +78,7 @@ pub(crate) struct Shared {
     pub audit: Audit,
     pub buckets: Arc<Buckets>,
     pub prompts: Prompts,
+    pub hang_ups: HangUps,
     pub logger_levels: watch::Sender<LoggerLevels>,
     failed_logins: Mutex<FailedLogins>,
     fetch_sessions: Shards<Sessions>,
@@ -107,6 +109,7 @@ impl Shared {
             responses: Arc::clone(responses),
             crowded: Notify::new(),
             tracer: backend.tracer(),
+            hang_ups: backend.hang_ups(),
             backend,
             budget,
             entry_budget: Budget::new(memory, settings.request_memory_wait_max),

@@ -67,7 +67,7 @@ fn perform(client: Arc<Client>, request: Request, served: Served) -> BoxFuture<'
 async fn handle(client: &Client, request: &Request, served: Served) -> Answer {
     match request.key {
         ApiKey::ApiVersions => api::api_versions::answer(client, request, served),
-        ApiKey::Metadata => api::metadata::metadata(client, request),
+        ApiKey::Metadata => api::metadata::metadata(client, request).await,
         ApiKey::DescribeCluster => api::metadata::describe_cluster(client, request),
         ApiKey::DescribeTopicPartitions => api::describe_topic_partitions::answer(client, request),
         ApiKey::SaslHandshake => api::sasl::handshake(client, request),

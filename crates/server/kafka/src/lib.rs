@@ -17,6 +17,7 @@ mod audit;
 mod context;
 mod dispatch;
 mod failed_logins;
+mod failover;
 mod fetch_sessions;
 mod log_repeats;
 mod loggers;

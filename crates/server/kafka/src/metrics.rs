@@ -49,6 +49,10 @@ klamm_broker::definitions! {
     SHARE_SESSIONS = "share_sessions": Gauge, "sessions", [];
     /// Clients that were prompted to refresh their metadata because another broker had gone silent.
     PROMPTS = "metadata_prompts": Counter, "prompts", [];
+    /// Transactional librdkafka producers that were disconnected, because they seemed to wait for a former group coordinator.
+    COORDINATOR_PROMPTS = "coordinator_prompts": Counter, "prompts", [];
+    /// Requests that waited for a failover, because a leader had closed its connections.
+    FAILOVER_HOLDS = "failover_holds": Counter, "requests", [];
     /// Failed attempts to create a changelog or repartition topic of a streams group.
     STREAMS_TOPIC_FAILURES = "streams_topic_failures": Counter, "attempts", [];
     /// Failed authentications. A high rate may indicate password guessing.
@@ -78,6 +82,8 @@ pub struct Metrics {
     pub(crate) received_bytes: Counter,
     pub(crate) sent_bytes: Counter,
     pub(crate) prompts: Counter,
+    pub(crate) coordinator_prompts: Counter,
+    pub(crate) failover_holds: Counter,
     pub(crate) streams_topic_failures: Counter,
     pub(crate) fetch_sessions: Totals,
     pub(crate) share_sessions: Totals,
@@ -138,6 +144,8 @@ impl Default for Metrics {
             received_bytes: Counter::default(),
             sent_bytes: Counter::default(),
             prompts: Counter::default(),
+            coordinator_prompts: Counter::default(),
+            failover_holds: Counter::default(),
             streams_topic_failures: Counter::default(),
             fetch_sessions: Totals::default(),
             share_sessions: Totals::default(),
@@ -220,6 +228,8 @@ impl Metrics {
             Family::single(&FETCH_SESSIONS_EVICTED, Value::Count(sessions.evicted as u64)),
             Family::single(&SHARE_SESSIONS, Value::Gauge(self.share_sessions.get().entries as f64)),
             Family::single(&PROMPTS, self.prompts.value()),
+            Family::single(&COORDINATOR_PROMPTS, self.coordinator_prompts.value()),
+            Family::single(&FAILOVER_HOLDS, self.failover_holds.value()),
             Family::single(&STREAMS_TOPIC_FAILURES, self.streams_topic_failures.value()),
             Family::single(&LOGINS_REFUSED, self.refused_logins.value()),
             refusals,

@@ -110,6 +110,8 @@ pub struct Settings {
     pub describe_partitions_max: usize,
     /// The clients that are prompted to refresh their metadata after a broker has gone silent.
     pub prompted_clients: PromptedClients,
+    /// How long after a broker's hang-up the requests that concern its leaderships may wait for the failover.
+    pub failover_hold: Duration,
     /// How long a stop waits for requests in progress.
     pub stop_wait_max: Duration,
 }
@@ -179,6 +181,7 @@ impl Default for Settings {
             fetch_sessions_memory_bytes_max: 64 << 20,
             describe_partitions_max: 2000,
             prompted_clients: PromptedClients::default(),
+            failover_hold: Duration::from_millis(500),
             stop_wait_max: Duration::from_secs(2),
         }
     }

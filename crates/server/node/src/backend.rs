@@ -28,7 +28,7 @@ use klamm_coordinator::{Call, Marker, Reply};
 use klamm_metadata::Image;
 use klamm_metadata_records::requests::{controller_reply, controller_request};
 use klamm_trace::{Kind, Span, Tracer, current, within};
-use klamm_transport::NodeIdentity;
+use klamm_transport::{HangUps, NodeIdentity};
 use klamm_types::{ErrorCode, LogStartOffset, NodeId, ProducerId, TopicPartition};
 use tokio::time::Instant;
 
@@ -113,6 +113,10 @@ impl LocalNode for NodeBackend {
 
     fn broker_health(&self) -> Vec<klamm_broker::backend::BrokerHealth> {
         self.assessments.health(&self.published.image())
+    }
+
+    fn hang_ups(&self) -> HangUps {
+        self.partitions.dialer().hang_ups().clone()
     }
 
     fn strands_clients(&self) -> BoxFuture<'_, ()> {

@@ -4,6 +4,7 @@ use futures_util::future::BoxFuture;
 use klamm_metadata_records::metadata::{DemotionScope, Symptom};
 use klamm_metadata_records::requests::BrokerLatency;
 use klamm_trace::Tracer;
+use klamm_transport::HangUps;
 use klamm_types::{DirectoryId, NodeId, TopicPartition};
 
 /// This node's identity, tracer, settings and data directories.
@@ -27,6 +28,11 @@ pub trait LocalNode: Send + Sync {
     /// Every registered broker's latencies and demotion.
     fn broker_health(&self) -> Vec<BrokerHealth> {
         Vec::new()
+    }
+
+    /// The peers that have closed their connections, and may be dead.
+    fn hang_ups(&self) -> HangUps {
+        HangUps::default()
     }
 
     /// Resolves when this broker's clients should be disconnected, because its disk or its link holds up their requests

@@ -161,7 +161,7 @@ impl Partitions {
     }
 
     /// Connects to other brokers.
-    pub(crate) fn dialer(&self) -> &Dialer {
+    pub fn dialer(&self) -> &Dialer {
         &self.shared.config.dialer
     }
 

@@ -64,6 +64,11 @@ pub(crate) fn find<'a>(client: &Client, image: &'a Image, node: NodeId) -> Optio
         .and_then(|broker| endpoint(client, node, broker))
 }
 
+/// One registered broker, which may be fenced.
+pub(crate) fn find_registered<'a>(client: &Client, image: &'a Image, node: NodeId) -> Option<Endpoint<'a>> {
+    endpoint(client, node, image.broker(node)?)
+}
+
 /// Whether a live broker can be reached through the client's listener.
 pub(crate) fn is_reachable(client: &Client, image: &Image, node: NodeId) -> bool {
     image

@@ -7,9 +7,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_broker::coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use klamm_coordinator::record::partition_for;
 use klamm_coordinator::{Call, Reply};
+use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
-use klamm_types::{ErrorCode, Uuid};
+use klamm_metadata::image::PartitionState;
+use klamm_types::{ErrorCode, NodeId, PartitionId, Uuid};
 use klamm_wire::find_coordinator_request::FindCoordinatorRequest;
 use klamm_wire::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 
@@ -56,6 +59,9 @@ pub(crate) async fn find(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: FindCoordinatorRequest<'_> = request.decode(&body)?;
     await_internal_topic(client, request.version, &asked).await;
+    client
+        .hold(|image, suspect| names_coordinator(image, &asked, suspect))
+        .await;
     if request.version >= KEYS_FROM {
         return answer_many(client, request, &asked);
     }
@@ -76,6 +82,25 @@ pub(crate) async fn find(client: &Client, request: &Request) -> Answer {
             ..Default::default()
         },
     })
+}
+
+fn names_coordinator(image: &Image, asked: &FindCoordinatorRequest<'_>, broker: NodeId) -> bool {
+    let topic = match KeyType::from_code(asked.key_type) {
+        Some(KeyType::Group) => OFFSETS_TOPIC,
+        Some(KeyType::Transaction) => TRANSACTIONS_TOPIC,
+        Some(KeyType::Share) | None => return false,
+    };
+    let single = asked.coordinator_keys.is_empty().then_some(&asked.key);
+    let keys = asked.coordinator_keys.iter().chain(single);
+    keys.filter_map(|key| partition_of(image, topic, key))
+        .any(|(_, state)| state.leader == Some(broker))
+}
+
+/// The partition of an internal topic whose leader coordinates this group or transactional id.
+pub(crate) fn partition_of<'a>(image: &'a Image, topic: &str, key: &str) -> Option<(PartitionId, &'a PartitionState)> {
+    let topic = image.topic_by_name(topic)?;
+    let partition = PartitionId(partition_for(key, i32::try_from(topic.partitions.len()).ok()?)?);
+    Some((partition, image.partition(topic.id, partition)?))
 }
 
 /// The first lookup in a cluster creates the internal topic. That takes less time than a client's back-off after

@@ -109,6 +109,11 @@ async fn read(
     let any_refused = parts.iter().any(|part| part.partition.is_none());
     let max_wait = if any_refused { Duration::ZERO } else { limits.max_wait };
     let partitions = parts.iter().filter_map(Part::partition);
+    client.peer_state.note_records();
+    // A consumer with a rack may read from a follower on purpose.
+    if fetch.rack_id.is_empty() {
+        client.hold_partitions(&parts, Part::partition).await;
+    }
     let unprompted = client.unless_prompted(request, partitions, max_wait, || ask_broker(wanted, max_wait));
     let fetched = match unprompted.await {
         Some(fetched) => fetched,

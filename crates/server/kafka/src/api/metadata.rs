@@ -15,7 +15,7 @@ use klamm_metadata::access::Operation;
 use klamm_metadata::config::is_internal_topic;
 use klamm_metadata::image::{PartitionState, Topic};
 use klamm_metadata_records::requests::{CreatableTopic, CreateTopicsRequest, controller_reply, controller_request};
-use klamm_types::{ErrorCode, Uuid, validate_topic_name};
+use klamm_types::{ErrorCode, NodeId, TopicId, Uuid, validate_topic_name};
 use klamm_wire::DescribeClusterRequest;
 use klamm_wire::describe_cluster_response::{
     DescribeClusterBroker, DescribeClusterResponse, DescribedClock, DescribedHealth,
@@ -33,7 +33,7 @@ use crate::net::request::{Answer, Request};
 use crate::quotas::Mutations;
 use crate::topics::{self, TopicKey};
 
-use super::brokers::{self, LeaderState, ids};
+use super::brokers::{self, Endpoint, LeaderState, ids};
 
 /// In version 0 an empty list means all topics; later, null means all and an empty list means none.
 const NULL_IS_ALL_FROM: i16 = 1;
@@ -46,13 +46,18 @@ const IDS_IN_REQUEST_FROM: i16 = 10;
 const BY_ID_FROM: i16 = 12;
 const TOP_LEVEL_ERROR_FROM: i16 = 13;
 
-pub(crate) fn metadata(client: &Client, request: &Request) -> Answer {
+pub(crate) async fn metadata(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: MetadataRequest<'_> = request.decode(&body)?;
     let version = request.version;
     if let Some(code) = refusal(&asked, version) {
         return request.answer(&refused(&asked, version, code));
     }
+    let named = asked.topics.as_deref();
+    let named = named.filter(|topics| !topics.is_empty() || version >= NULL_IS_ALL_FROM);
+    client
+        .hold(|image, suspect| names_leader(client, image, named, suspect))
+        .await;
     let (image, access) = (client.image(), client.access());
     client.peer_state.note_metadata(image.applied_index());
     let view = View {
@@ -62,9 +67,8 @@ pub(crate) fn metadata(client: &Client, request: &Request) -> Answer {
         version,
         with_operations: asked.include_topic_authorized_operations,
     };
-    let topics = match &asked.topics {
+    let topics = match named {
         None => view.all_topics(),
-        Some(topics) if topics.is_empty() && version < NULL_IS_ALL_FROM => view.all_topics(),
         Some(topics) if topics.iter().any(|topic| !topic.topic_id.is_zero()) => view.by_id(topics),
         Some(topics) => {
             let may_create = version < AUTO_CREATE_FLAG_FROM || asked.allow_auto_topic_creation;
@@ -72,7 +76,8 @@ pub(crate) fn metadata(client: &Client, request: &Request) -> Answer {
         }
     };
     let live = brokers::live(client, &image);
-    let brokers = live.iter().map(|broker| MetadataResponseBroker {
+    let killed = view.killed_brokers(&asked, &topics);
+    let brokers = live.iter().chain(&killed).map(|broker| MetadataResponseBroker {
         node_id: broker.node.0,
         host: &broker.host,
         port: broker.port,
@@ -88,6 +93,27 @@ pub(crate) fn metadata(client: &Client, request: &Request) -> Answer {
         cluster_authorized_operations: cluster_operations(&access, with_cluster),
         ..Default::default()
     })
+}
+
+/// Whether the response would name this broker as a leader. `named` is `None` in a request for all topics.
+fn names_leader(client: &Client, image: &Image, named: Option<&[MetadataRequestTopic<'_>]>, broker: NodeId) -> bool {
+    let access = client.access();
+    let is_led = |id: TopicId| {
+        image.live_topic(id).is_some_and(|topic| {
+            topic.partitions.iter().any(|state| state.leader == Some(broker))
+                && access.is_visible(Resource::Topic(&topic.name))
+        })
+    };
+    let Some(named) = named else {
+        return image.topic_ids().values().copied().any(is_led);
+    };
+    let id_of = |asked: &MetadataRequestTopic<'_>| {
+        let by_name = asked.name.and_then(|name| image.topic_by_name(name));
+        by_name.map_or(TopicId(asked.topic_id), |topic| topic.id)
+    };
+    // A request may repeat a large topic many times.
+    let ids: BTreeSet<TopicId> = named.iter().map(id_of).collect();
+    ids.into_iter().any(is_led)
 }
 
 /// An error that applies to the whole request.
@@ -130,6 +156,22 @@ struct View<'a> {
 }
 
 impl<'a> View<'a> {
+    /// The killed brokers to list beside the live ones. An admin client gets none, because it would wait for them in
+    /// every request that goes to all brokers.
+    fn killed_brokers(&self, asked: &MetadataRequest<'_>, topics: &[MetadataResponseTopic<'_>]) -> Vec<Endpoint<'a>> {
+        if asked.topics.is_none() || !self.client.peer_state.carries_records() {
+            return Vec::new();
+        }
+        let had_replica = |node: &NodeId| {
+            let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+            partitions.any(|partition| partition.replica_nodes.contains(&node.0))
+        };
+        let killed = self.client.just_killed(self.image).into_iter().filter(had_replica);
+        killed
+            .filter_map(|node| brokers::find_registered(self.client, self.image, node))
+            .collect()
+    }
+
     fn all_topics(&self) -> Vec<MetadataResponseTopic<'a>> {
         let ids = self.image.topic_ids().values();
         ids.filter_map(|&id| self.image.live_topic(id))

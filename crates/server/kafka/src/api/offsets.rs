@@ -201,6 +201,9 @@ pub(crate) async fn epoch_ends(client: &Client, request: &Request) -> Answer {
             }));
         }
     }
+    client
+        .hold_partitions(&lookups, |lookup| Some(lookup.ok()?.partition))
+        .await;
     // A request may repeat a partition many times, so its lookups must not all be queued at once.
     let results = for_each(&lookups, |lookup| async move {
         client.records().epoch_end((*lookup)?).await

@@ -52,6 +52,9 @@ pub(super) async fn init(
         // No client retries this: the metadata level must be raised first.
         return Err(ErrorCode::UnsupportedVersion);
     }
+    if asked.producer_id < 0 {
+        client.note_new_producer();
+    }
     let call = Call::Init(Init {
         id: id.to_owned(),
         timeout_ms: asked.transaction_timeout_ms,
@@ -218,6 +221,9 @@ pub(crate) async fn add_offsets(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: AddOffsetsToTxnRequest<'_> = request.decode(&body)?;
     let code = add_group(client, request.version, &asked).await.err();
+    if code.is_none() {
+        client.note_added_offsets(ProducerId(asked.producer_id), asked.group_id);
+    }
     request.answer(&AddOffsetsToTxnResponse {
         error_code: code.unwrap_or(ErrorCode::None).code(),
         ..Default::default()
@@ -267,14 +273,15 @@ fn offsets_partitions(client: &Client, group: &str) -> Result<i32, ErrorCode> {
 pub(crate) async fn end(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: EndTxnRequest<'_> = request.decode(&body)?;
+    let outcome = if asked.committed {
+        Outcome::Commit
+    } else {
+        Outcome::Abort
+    };
     let call = Call::End(End {
         id: asked.transactional_id.to_owned(),
         producer: producer(asked.producer_id, asked.producer_epoch),
-        outcome: if asked.committed {
-            Outcome::Commit
-        } else {
-            Outcome::Abort
-        },
+        outcome,
         version: request.version,
         connection: Some(client.connection.0),
     });
@@ -290,6 +297,9 @@ pub(crate) async fn end(client: &Client, request: &Request) -> Answer {
         Ok(_) => (ErrorCode::UnknownServerError, Producer::NONE),
         Err(code) => (code, Producer::NONE),
     };
+    if code == ErrorCode::None {
+        client.note_transaction_end(ProducerId(asked.producer_id), outcome);
+    }
     request.answer(&EndTxnResponse {
         error_code: code.code(),
         producer_id: next.id.0,

@@ -153,6 +153,12 @@ impl Connection {
             }
             if let Some(until) = self.paused_until {
                 timer.as_mut().reset(until.min(Instant::now() + QUOTA_CHECK_INTERVAL));
+            } else if let Some(due) = self
+                .client
+                .next_coordinator_check()
+                .filter(|_| self.in_flight.is_empty())
+            {
+                timer.as_mut().reset(due.min(self.deadline()));
             } else if self.reader.holds_memory() && timer.deadline() > self.deadline() {
                 timer.as_mut().reset(self.deadline());
             }
@@ -440,6 +446,8 @@ impl Connection {
                 .login_until
                 .map_or(self.wait_max(), |_| LOGIN_MAX.min(self.wait_max()));
             timer.reset(Instant::now() + wait_max);
+        } else if self.client.take_coordinator_prompt() {
+            return Err(RequestError::Prompted.into());
         } else if deadline > Instant::now() {
             timer.reset(deadline);
         } else if self.login_until.is_some() {

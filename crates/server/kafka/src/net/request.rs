@@ -81,7 +81,7 @@ pub(crate) enum RequestError {
     UnacknowledgedProduce,
     #[error("an EndTxn request arrived after its producer had moved to a newer connection")]
     StaleEndTxn,
-    #[error("the client was prompted to refresh its metadata")]
+    #[error("the client was prompted to reconnect")]
     Prompted,
     #[error("a fault of `klamm dev` has dropped the response")]
     ResponseLost,

@@ -5,17 +5,20 @@
 //! metadata and leave the silent broker. A prompted request has no effect on the refused partitions.
 //!
 //! `silences` decides who is prompted, and `software` how. Without a silence, a request costs two atomic loads.
+//! `transactions` has another prompt, for producers that wait for a former group coordinator.
 
 mod silences;
 mod software;
+mod transactions;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use klamm_broker::api::PromptedClients;
 use klamm_metadata::Image;
 use klamm_types::TopicPartition;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::context::{Client, Shared};
@@ -33,6 +36,7 @@ pub(crate) struct Prompts {
     silences: watch::Sender<Silences>,
     /// The index of the metadata that showed the newest silence.
     newest_index: AtomicU64,
+    coordinators: Mutex<transactions::KnownCoordinators>,
 }
 
 /// What the broker knows about the client of one connection.
@@ -40,6 +44,8 @@ pub(crate) struct Peer {
     software: OnceLock<Software>,
     /// The client needs no prompt for a silence up to this metadata index.
     known_index: AtomicU64,
+    carries_records: AtomicBool,
+    transaction: Mutex<transactions::Progress>,
 }
 
 impl Peer {
@@ -48,6 +54,8 @@ impl Peer {
         Peer {
             software: OnceLock::new(),
             known_index: AtomicU64::new(image.applied_index()),
+            carries_records: AtomicBool::new(false),
+            transaction: Mutex::default(),
         }
     }
 
@@ -57,6 +65,21 @@ impl Peer {
 
     pub fn is_klamm(&self) -> bool {
         self.software.get().is_some_and(|software| software.is_klamm())
+    }
+
+    pub fn drops_unlisted_brokers(&self) -> bool {
+        self.software
+            .get()
+            .is_some_and(|software| software.drops_unlisted_brokers())
+    }
+
+    /// Notes a Produce or a Fetch request, which no admin client sends.
+    pub fn note_records(&self) {
+        self.carries_records.store(true, Ordering::Relaxed);
+    }
+
+    pub fn carries_records(&self) -> bool {
+        self.carries_records.load(Ordering::Relaxed)
     }
 
     pub fn note_metadata(&self, index: u64) {
@@ -69,7 +92,9 @@ pub(crate) async fn watch_brokers(shared: Arc<Shared>, mut before: Arc<Image>) {
     if shared.settings.prompted_clients == PromptedClients::None {
         return;
     }
-    let Prompts { silences, newest_index } = &shared.prompts;
+    let Prompts {
+        silences, newest_index, ..
+    } = &shared.prompts;
     loop {
         shared.metadata().newer_image(before.applied_index()).await;
         let after = shared.metadata().image();

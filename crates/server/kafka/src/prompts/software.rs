@@ -30,6 +30,8 @@ struct Version(u16, u16);
 
 /// Before this version, a prompted kafka-python may ask the silent broker for metadata, and fetch nothing for 305 s.
 const KAFKA_PYTHON_MIN: Version = Version(3, 0);
+/// From this version on, librdkafka destroys its handle of a broker that the metadata no longer list.
+const LIBRDKAFKA_DROPS_FROM: Version = Version(2, 10);
 
 /// What a request shows about its client. A producer without idempotence has no role, and is never prompted: a refusal
 /// could reorder or lose its records.
@@ -76,6 +78,10 @@ impl Software {
 
     pub fn is_klamm(self) -> bool {
         self.library == Library::Klamm
+    }
+
+    pub fn drops_unlisted_brokers(self) -> bool {
+        self.library == Library::Librdkafka && self.is_tested() && self.version >= Some(LIBRDKAFKA_DROPS_FROM)
     }
 
     pub fn prompt(self, role: Role, prompted: PromptedClients) -> Option<Prompt> {

@@ -22,6 +22,7 @@ use klamm_coordinator::{Call, Marker, Reply, transactions};
 use klamm_metadata::Image;
 use klamm_metadata_records::requests::{controller_reply, controller_request};
 use klamm_record::Batch;
+use klamm_transport::HangUps;
 use klamm_types::{
     ClusterId, ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, ProducerId, Timestamp,
     TopicPartition,
@@ -107,6 +108,7 @@ pub struct Fake {
     /// Notified of every change.
     pub changed: Notify,
     pub mirrors: MirrorSlot,
+    pub hang_ups: HangUps,
 }
 
 pub const CLUSTER: u128 = 0x1234;
@@ -120,6 +122,7 @@ impl Fake {
             }),
             changed: Notify::new(),
             mirrors: MirrorSlot::default(),
+            hang_ups: HangUps::default(),
         })
     }
 
@@ -227,6 +230,10 @@ impl LocalNode for FakeBackend {
 
     fn cluster_id(&self) -> String {
         ClusterId::from_u128(CLUSTER).to_string()
+    }
+
+    fn hang_ups(&self) -> HangUps {
+        self.0.hang_ups.clone()
     }
 
     fn node_settings(&self) -> Vec<NodeSetting> {

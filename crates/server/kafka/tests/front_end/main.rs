@@ -16,6 +16,7 @@ mod coordinator;
 mod delete_records;
 mod directories;
 mod elections;
+mod failover;
 mod fake;
 mod features;
 mod fetch;

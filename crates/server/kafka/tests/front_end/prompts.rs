@@ -1,11 +1,13 @@
 //! Prompts after a broker has gone silent. Broker 1 is the survivor.
 
 use bytes::Bytes;
-use klamm_broker::api::PromptedClients;
+use klamm_broker::api::{PromptedClients, topic_partition};
+use klamm_coordinator::{Producer, transactions};
+use klamm_metadata::config::OFFSETS_TOPIC;
 use klamm_metadata_records::metadata::Cause;
 use klamm_record::{BatchBuilder, BatchOptions, ProducerStamp};
 use klamm_types::{ErrorCode, ProducerEpoch, ProducerId, Sequence, Timestamp};
-use klamm_wire::{ApiVersionsRequest, FetchRequest, ProduceRequest};
+use klamm_wire::{AddOffsetsToTxnRequest, ApiVersionsRequest, EndTxnRequest, FetchRequest, ProduceRequest};
 
 use crate::client::{Client, Front, Reply, no_topics};
 use crate::fake::Fake;
@@ -33,7 +35,7 @@ async fn fence(front: &Front, cause: Cause) {
     front.fake.until(|state| state.image_awaited).await;
 }
 
-async fn connect(front: &Front, software: &str) -> Client {
+pub async fn connect(front: &Front, software: &str) -> Client {
     let mut client = front.client().await;
     let (name, version) = software.split_once(' ').unwrap();
     let hello = ApiVersionsRequest {
@@ -132,4 +134,56 @@ async fn a_prompted_batch_is_neither_appended_nor_overtaken() {
         assert_eq!(produce(&mut refused, idempotent(sequence)).await, ErrorCode::None);
     }
     assert_eq!(produce(&mut without_idempotence, batch(b"v")).await, ErrorCode::None);
+}
+
+async fn add_offsets(front: &Front, software: &str, producer_id: i64) -> Client {
+    let mut client = connect(front, software).await;
+    let added = transactions::Reply::AddPartitions(ErrorCode::None);
+    front.fake.with(|state| state.transaction_replies.push_back(Ok(added)));
+    let request = AddOffsetsToTxnRequest {
+        transactional_id: "tx",
+        group_id: "g",
+        producer_id,
+        ..Default::default()
+    };
+    assert_eq!(
+        client
+            .call(&request, 3)
+            .await
+            .read::<AddOffsetsToTxnRequest<'_>>()
+            .error_code,
+        0
+    );
+    client
+}
+
+#[tokio::test]
+async fn a_producer_that_may_wait_for_a_former_group_coordinator_is_disconnected_until_it_commits() {
+    let front = front().await;
+    front.fake.with(|state| {
+        let offsets = state.world.topic(OFFSETS_TOPIC, 2, &[Part::of(&[2, 1, 3])]);
+        state.world.elect(topic_partition(offsets, 0), 1);
+    });
+    assert!(add_offsets(&front, "librdkafka 2.16.1", 1).await.is_closed().await);
+    let ended = transactions::Reply::End(ErrorCode::None, Producer::NONE);
+    front.fake.with(|state| state.transaction_replies.push_back(Ok(ended)));
+    let commit = EndTxnRequest {
+        transactional_id: "tx",
+        producer_id: 1,
+        committed: true,
+        ..Default::default()
+    };
+    connect(&front, "librdkafka 2.16.1").await.call(&commit, 3).await;
+
+    let spared = [
+        add_offsets(&front, "librdkafka 2.16.1", 1).await,
+        add_offsets(&front, "librdkafka 2.8.0", 2).await,
+        add_offsets(&front, "apache-kafka-java 3.9.1", 3).await,
+    ];
+    // The checks of the earlier connections are due before this one.
+    assert!(add_offsets(&front, "librdkafka 2.10.0", 4).await.is_closed().await);
+    for mut client in spared {
+        client.send(&no_topics(), 12).await;
+        assert!(client.receive(12).await.is_some());
+    }
 }

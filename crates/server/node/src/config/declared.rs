@@ -255,9 +255,12 @@ settings! {
     http_names: Vec<String> = Vec::new(), "", "text", |_| true;
     /// This node's rack. The replicas of a partition are spread across racks.
     rack: Option<String> = None, "", "text", |_| true;
-    /// The clients that this broker prompts to refresh their metadata after another broker has gone silent. With all, it
-    /// also prompts the consumers and idempotent producers of libraries that Klamm is not tested with.
+    /// The clients that this broker prompts to refresh their metadata after another broker has gone silent, or to find a
+    /// moved group coordinator. With all, it also prompts libraries and versions that Klamm is not tested with.
     prompted_clients: PromptedClients = PromptedClients::Tested, "", "none, tested or all", |_| true;
+    /// After another broker has closed its connections, responses that would name it as a leader wait for the failover,
+    /// at most until this time has passed. 0 turns that off, and also stops listing a killed broker for librdkafka.
+    failover_hold_ms: u64 = 500, "ms", "0 to 2000", |&ms| ms <= 2000;
     /// If set, leaders redirect consumers to an in-sync follower whose rack matches the consumer's client.rack.
     replica_selector_class: Option<String> = None, "", "org.apache.kafka.common.replica.RackAwareReplicaSelector",
         |class| class.as_deref().is_none_or(|class| class == klamm_kafka_settings::RACK_AWARE_SELECTOR);
