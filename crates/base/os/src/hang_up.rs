@@ -1,8 +1,24 @@
-//! Ends a connection that another thread owns, for when that thread is blocked.
+//! Ends connections whose owner cannot: a blocked thread, or a killed process.
 
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::os::fd::{FromRawFd, RawFd};
+use std::os::fd::{AsFd, FromRawFd, OwnedFd, RawFd};
+
+use rustix::io::fcntl_dupfd_cloexec;
+use rustix::process::{Resource, getrlimit};
+
+/// The kernel's table takes eight bytes for every number up to the highest descriptor.
+const DESCRIPTOR_TABLE_MAX: u64 = 1 << 16;
+
+/// Moves a socket to one of the highest descriptor numbers, if one is free.
+///
+/// Linux closes a killed process's sockets one by one, from the highest number down. The peers of these sockets
+/// therefore learn of the death first.
+pub fn close_first<S: AsFd + From<OwnedFd>>(socket: S) -> S {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let lowest = limit.min(DESCRIPTOR_TABLE_MAX) / 8 * 7;
+    fcntl_dupfd_cloexec(&socket, lowest as RawFd).map_or(socket, S::from)
+}
 
 /// Names a connection without keeping it open, and without a descriptor of its own.
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +63,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let mut client = TcpStream::connect(listener.local_addr()?)?;
         let (stream, peer) = listener.accept()?;
+        let stream = close_first(stream);
+        assert!(stream.as_raw_fd() > client.try_clone()?.as_raw_fd());
         let name = ConnectionName {
             descriptor: stream.as_raw_fd(),
             local: stream.local_addr()?,

@@ -28,6 +28,7 @@ use crate::api::metadata::AutoCreate;
 use crate::api::streams_groups::Attempts;
 use crate::audit::Audit;
 use crate::failed_logins::FailedLogins;
+use crate::failover::Usage;
 use crate::fetch_sessions::{self, Limits, Sessions};
 use crate::loggers::LoggerLevels;
 use crate::metrics::Metrics;
@@ -207,6 +208,7 @@ pub(crate) struct Client {
     pub idle_max: Duration,
     pub session: Session,
     pub peer_state: Peer,
+    pub usage: Usage,
     pub response_memory: Lease,
     pub refused_batches: Mutex<RefusedBatches>,
     /// As of the latest Produce request.

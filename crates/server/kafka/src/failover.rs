@@ -6,11 +6,13 @@
 //!
 //! A held request blocks its connection, so all holds of one incident share one deadline.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use klamm_metadata::Image;
 use klamm_metadata_records::metadata::Cause;
 use klamm_types::{NodeId, TopicPartition};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use crate::context::Client;
@@ -18,7 +20,42 @@ use crate::context::Client;
 /// How long a killed broker is listed after the hold's deadline. A consumer's request may be queued behind a fetch.
 const LISTING_TIME: Duration = Duration::from_secs(1);
 
+/// What a connection shows about its client's need for a killed broker in the broker list. An admin client must not
+/// learn of that broker, because it lists groups by asking every broker that it knows.
+#[derive(Default)]
+pub(crate) struct Usage {
+    carries_records: AtomicBool,
+    lists_groups: AtomicBool,
+    /// The hang-ups during whose failover the client has connected or asked for metadata. Such a client has probably
+    /// lost its only busy connection. Without the hold, it would have been told of the broker anyway.
+    witnessed: Mutex<Vec<(NodeId, Instant)>>,
+}
+
+impl Usage {
+    pub fn note_records(&self) {
+        self.carries_records.store(true, Ordering::Relaxed);
+    }
+
+    pub fn note_group_listing(&self) {
+        self.lists_groups.store(true, Ordering::Relaxed);
+    }
+
+    fn gains_from_listing(&self, hang_up: &(NodeId, Instant)) -> bool {
+        !self.lists_groups.load(Ordering::Relaxed)
+            && (self.carries_records.load(Ordering::Relaxed) || self.witnessed.lock().contains(hang_up))
+    }
+}
+
 impl Client {
+    /// Notes the failovers that are in progress while the client connects or asks for metadata.
+    pub fn note_suspects(&self) {
+        let mut suspects = self.shared.hang_ups.recent(self.shared.settings.failover_hold);
+        suspects.retain(|&(node, _)| self.image().is_alive(node));
+        if !suspects.is_empty() {
+            *self.usage.witnessed.lock() = suspects;
+        }
+    }
+
     /// Waits while `concerns` is true of a suspect.
     pub async fn hold(&self, concerns: impl Fn(&Image, NodeId) -> bool) {
         // This client asks again as soon as there can be a new leader.
@@ -76,7 +113,8 @@ impl Client {
                 .broker(*node)
                 .is_some_and(|broker| broker.fenced && broker.cause == Cause::ProcessEnded)
         };
-        let recent = self.shared.hang_ups.recent(hold + LISTING_TIME);
+        let mut recent = self.shared.hang_ups.recent(hold + LISTING_TIME);
+        recent.retain(|hang_up| self.usage.gains_from_listing(hang_up));
         recent.into_iter().map(|(node, _)| node).filter(is_killed).collect()
     }
 }

@@ -22,6 +22,7 @@ use klamm_bucket::Buckets;
 use klamm_controller::{Controller, ControllerClient, ControllerConfig, Timing};
 use klamm_log::RealDisk;
 use klamm_metadata::feature::{self, METADATA_LEVEL_MAX};
+use klamm_os::hang_up::close_first;
 use klamm_replication::Limits;
 use klamm_trace::Tracer;
 use klamm_transport::{IdentityService, NodeIdentity};
@@ -119,6 +120,8 @@ async fn start(
     }
     let identity = NodeIdentity::new(id, Incarnation::from_u128(rand::random()), directory.cluster);
     let grpc = TcpListener::bind(&config.grpc_bind).await;
+    // A killed node is fenced when this port refuses the controller's probe.
+    let grpc = grpc.and_then(|listener| TcpListener::from_std(close_first(listener.into_std()?)));
     let grpc = grpc.map_err(|source| StartError::Bind {
         address: config.grpc_bind.clone(),
         source,

@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use klamm_os::hang_up::close_first;
 use klamm_security::Expiry;
 use klamm_security::node::NodeFiles;
 use klamm_security::tls::TlsError;
@@ -32,7 +33,7 @@ use klamm_transport::Dialer;
 use klamm_transport::tls::{ConnectionInfo, NodeAddresses, NodeCertificates, NodeStream};
 use klamm_transport::traffic::Watched;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -166,6 +167,9 @@ pub fn serve(listener: TcpListener, services: Services, stop: watch::Receiver<bo
                 accepted = listener.accept() => accepted,
                 _ = stop.changed() => return,
             };
+            // If this node is killed, the other brokers must notice before its clients ask them for the new leaders.
+            let accepted =
+                accepted.and_then(|(stream, peer)| Ok((TcpStream::from_std(close_first(stream.into_std()?))?, peer)));
             match accepted {
                 Ok((stream, peer)) => {
                     klamm_transport::cut::connected().await;

@@ -38,6 +38,7 @@ pub(crate) fn answer(client: &Client, request: &Request, served: Served) -> Answ
     let software = Software::named(asked.client_software_name, asked.client_software_version);
     if request.version >= SOFTWARE_FROM {
         client.peer_state.note_software(software);
+        client.note_suspects();
     }
     let image = client.image();
     let mut response = response(&image, request.version);

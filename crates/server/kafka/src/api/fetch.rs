@@ -109,7 +109,7 @@ async fn read(
     let any_refused = parts.iter().any(|part| part.partition.is_none());
     let max_wait = if any_refused { Duration::ZERO } else { limits.max_wait };
     let partitions = parts.iter().filter_map(Part::partition);
-    client.peer_state.note_records();
+    client.usage.note_records();
     // A consumer with a rack may read from a follower on purpose.
     if fetch.rack_id.is_empty() {
         client.hold_partitions(&parts, Part::partition).await;

@@ -204,6 +204,7 @@ fn assignment(partitions: &NamedPartitions) -> Assignment<'_> {
 pub(crate) async fn list(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: ListGroupsRequest<'_> = request.decode(&body)?;
+    client.usage.note_group_listing();
     let listed = match (filter_names(&asked.states_filter), filter_names(&asked.types_filter)) {
         (Ok(states), Ok(types)) => client.groups().list_groups(ListGroups { states, types }).await,
         (Err(code), _) | (_, Err(code)) => Err(code),

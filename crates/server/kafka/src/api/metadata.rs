@@ -53,6 +53,7 @@ pub(crate) async fn metadata(client: &Client, request: &Request) -> Answer {
     if let Some(code) = refusal(&asked, version) {
         return request.answer(&refused(&asked, version, code));
     }
+    client.note_suspects();
     let named = asked.topics.as_deref();
     let named = named.filter(|topics| !topics.is_empty() || version >= NULL_IS_ALL_FROM);
     client
@@ -156,10 +157,9 @@ struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    /// The killed brokers to list beside the live ones. An admin client gets none, because it would wait for them in
-    /// every request that goes to all brokers.
+    /// The killed brokers to list beside the live ones. Only a request for particular topics moves partitions.
     fn killed_brokers(&self, asked: &MetadataRequest<'_>, topics: &[MetadataResponseTopic<'_>]) -> Vec<Endpoint<'a>> {
-        if asked.topics.is_none() || !self.client.peer_state.carries_records() {
+        if asked.topics.is_none() {
             return Vec::new();
         }
         let had_replica = |node: &NodeId| {

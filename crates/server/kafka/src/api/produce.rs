@@ -117,7 +117,7 @@ pub(crate) async fn start(client: Arc<Client>, mut request: Request) -> Result<S
     drop((last, produce));
     drop(body);
     request.release_body();
-    client.peer_state.note_records();
+    client.usage.note_records();
     client.hold_partitions(&batches, |batch| Some(batch.partition)).await;
     let ticket = client.records().produce(batches).await;
     let acks = rules.acks;

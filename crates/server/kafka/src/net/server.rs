@@ -347,6 +347,7 @@ impl Acceptor {
             local: ends.local,
             peer: ends.peer,
             session,
+            usage: Default::default(),
             peer_state: Peer::new(&self.shared.metadata().image()),
             response_memory: self.shared.responses.lease(),
             refused_batches: Default::default(),

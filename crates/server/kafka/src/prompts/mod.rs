@@ -11,7 +11,7 @@ mod silences;
 mod software;
 mod transactions;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -44,7 +44,6 @@ pub(crate) struct Peer {
     software: OnceLock<Software>,
     /// The client needs no prompt for a silence up to this metadata index.
     known_index: AtomicU64,
-    carries_records: AtomicBool,
     transaction: Mutex<transactions::Progress>,
 }
 
@@ -54,7 +53,6 @@ impl Peer {
         Peer {
             software: OnceLock::new(),
             known_index: AtomicU64::new(image.applied_index()),
-            carries_records: AtomicBool::new(false),
             transaction: Mutex::default(),
         }
     }
@@ -71,15 +69,6 @@ impl Peer {
         self.software
             .get()
             .is_some_and(|software| software.drops_unlisted_brokers())
-    }
-
-    /// Notes a Produce or a Fetch request, which no admin client sends.
-    pub fn note_records(&self) {
-        self.carries_records.store(true, Ordering::Relaxed);
-    }
-
-    pub fn carries_records(&self) -> bool {
-        self.carries_records.load(Ordering::Relaxed)
     }
 
     pub fn note_metadata(&self, index: u64) {

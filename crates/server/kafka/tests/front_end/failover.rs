@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use klamm_metadata_records::metadata::Cause;
 use klamm_types::NodeId;
-use klamm_wire::MetadataRequest;
 use klamm_wire::metadata_request::MetadataRequestTopic;
+use klamm_wire::{ListGroupsRequest, MetadataRequest};
 
 use crate::client::{Client, Front, Reply, no_topics};
 use crate::fake::Fake;
@@ -117,9 +117,13 @@ async fn a_killed_broker_is_listed_only_for_the_clients_that_gain() {
         ("apache-kafka-java 2.10.0", Cause::ProcessEnded, FOREVER, false),
     ] {
         let front = front(hold).await;
+        let mut early = connect(&front, software).await;
         fail_over(&front, cause);
+        assert_eq!(lists_suspect(&mut early, &metadata_of("t")).await, is_listed);
+        early.call(&ListGroupsRequest::default(), 4).await;
+        assert!(!lists_suspect(&mut early, &metadata_of("t")).await);
+
         let mut client = connect(&front, software).await;
-        client.call(&no_topics(), 12).await;
         assert!(!lists_suspect(&mut client, &metadata_of("t")).await, "an admin client");
         client.call(&fetch_of("t", 0, 0), 12).await;
         assert_eq!(
