@@ -77,6 +77,8 @@ class System:
     durability: str | None = None
     tls: bool = False
     kafka_settings: tuple[str, ...] = ()
+    # Only without TLS.
+    klamm_settings: tuple[tuple[str, Any], ...] = ()
 
     @contextlib.contextmanager
     def start(self, data: str = "") -> Iterator[Cluster]:
@@ -120,7 +122,7 @@ class System:
             with klamm_nodes(str(self.program), folder, certificates) as started:
                 yield started
             return
-        with harness.Cluster(str(self.program), data=folder, log_level="warn") as dev:
+        with harness.Cluster(str(self.program), data=folder, log_level="warn", **dict(self.klamm_settings)) as dev:
             yield dev.bootstrap, [str(node.pid()) for node in dev.nodes.values()], None
 
 

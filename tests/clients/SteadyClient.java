@@ -5,6 +5,9 @@ import java.util.Collection;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.ExecutionException;
+import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.ListConsumerGroupsOptions;
 import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
@@ -31,6 +34,9 @@ public class SteadyClient {
             }
             produce(settings, topic, Arrays.stream(arguments[4].split(",")).map(Integer::valueOf).toList());
         }
+        if (role.equals("admin")) {
+            keepListing(Admin.create(settings), topic);
+        }
         settings.put("group.id", name);
         if (role.equals("share")) {
             var consumer = new KafkaShareConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
@@ -53,6 +59,21 @@ public class SteadyClient {
         });
         while (true) {
             report(consumer.poll(Duration.ofSeconds(1)));
+        }
+    }
+
+    // Old clients have no other way to list groups.
+    @SuppressWarnings({"deprecation", "removal"})
+    private static void keepListing(Admin admin, String topic) throws InterruptedException {
+        admin.describeTopics(List.of(topic));
+        for (long number = 0; ; number++) {
+            try {
+                admin.listConsumerGroups(new ListConsumerGroupsOptions().timeoutMs(2000)).all().get();
+                REPORT.println("record 0 " + number);
+            } catch (ExecutionException error) {
+                REPORT.println("error " + error.getCause().getClass().getSimpleName());
+            }
+            Thread.sleep(Long.parseLong(System.getenv("INTERVAL_MS")));
         }
     }
 

@@ -1,11 +1,12 @@
 """Runs third-party clients that write or read steadily, as processes with a common interface.
 
 A client's arguments are ROLE BOOTSTRAP TOPIC NAME PARTITIONS [SETTING...]. The roles are `produce`, `transact`,
-`consume` and `share`, and NAME is the group or the transactional id. A producer sends the next number to each of
-PARTITIONS every INTERVAL_MS, an environment variable. The client prints `sending` before each number, `record PARTITION
-NUMBER` for each acknowledged number or consumed offset, `revoked` when it loses partitions, and `error TEXT`. If the
-variable VISITED names a topic, a group consumer first connects to the leaders of that topic. The cluster may be Klamm's
-or Kafka's.
+`consume`, `share` and `admin`, and NAME is the group or the transactional id. A producer sends the next number to each
+of PARTITIONS every INTERVAL_MS, an environment variable. The client prints `sending` before each number, `record
+PARTITION NUMBER` for each acknowledged number or consumed offset, `revoked` when it loses partitions, and `error TEXT`.
+If the variable VISITED names a topic, a group consumer first connects to the leaders of that topic. An admin client
+describes TOPIC once, and then keeps listing the groups of all brokers; each listing counts as a record of partition 0.
+The cluster may be Klamm's or Kafka's.
 """
 
 import contextlib
@@ -96,6 +97,7 @@ class Scene(contextlib.ExitStack):
         super().__init__()
         self.klamm, self.bootstrap, self.interval_ms = klamm, bootstrap, interval_ms
         self.running: list[Running] = []
+        self._names = (f"name-{number}" for number in itertools.count())
 
     def __enter__(self) -> Self:
         self.folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
@@ -133,13 +135,20 @@ class Scene(contextlib.ExitStack):
             self._feed(topic, partitions)
         else:
             topic = FEED
-            if all(one.topic != FEED for one in self.running):
+            if all(one.topic != FEED or one.client.role == "admin" for one in self.running):
                 self._feed(FEED, partitions)
         self._launch(client, coordinator, topic, partitions)
 
     def start_bystander(self, client: Client, survivors: Sequence[int]) -> None:
-        """The consumer's replicas and coordinator are on the survivors. Its other connections are idle."""
+        """The client's replicas and coordinator are on the survivors. A consumer's other connections are idle."""
         partitions = range(len(survivors))
+        if client.role == "admin":
+            self._launch(client, survivors[0], FEED, [0])
+            return
+        if client.writes():
+            topic = f"topic-{len(self.running)}"
+            self._launch(client, survivors[0], topic, list(self._create(topic, survivors, survivors)))
+            return
         if all(one.topic != ASIDE for one in self.running):
             self._create(ASIDE, survivors, survivors)
             self._feed(ASIDE, partitions)
@@ -148,8 +157,7 @@ class Scene(contextlib.ExitStack):
     def _launch(
         self, client: Client, coordinator: int, topic: str, partitions: Sequence[int], visited: str = ""
     ) -> None:
-        names = (f"name-{len(self.running)}-{number}" for number in itertools.count())
-        name = next(name for name in names if self._coordinator(name, client.role == "transact") == coordinator)
+        name = self.name_at(coordinator, is_transactional=client.role == "transact")
         arguments = [client.role, self.bootstrap, topic, name, ",".join(map(str, partitions)), *client.settings.split()]
         if client.library == "kcat":
             command = ["kcat", "-b", self.bootstrap, "-u", "-f", r"record %p %o\n", "-G", name, topic]
@@ -163,6 +171,10 @@ class Scene(contextlib.ExitStack):
         now = time.monotonic()
         for one in self.running:
             until(f"{one.client} works", lambda one=one: one.has_advanced_since(now))  # type: ignore[misc]
+
+    def name_at(self, coordinator: int, *, is_transactional: bool) -> str:
+        """An unused group or transactional id that this broker coordinates."""
+        return next(name for name in self._names if self._coordinator(name, is_transactional) == coordinator)
 
     def _coordinator(self, name: str, is_transactional: bool) -> int:
         def found() -> tuple[int] | None:

@@ -30,7 +30,8 @@ def python_settings():
 
 
 def librdkafka_producer():
-    from confluent_kafka import Producer
+    """With the setting `offsets-of=GROUP`, each transaction also commits its number as that group's offset."""
+    from confluent_kafka import Consumer, Producer, TopicPartition
 
     def delivered(error, record):
         if error:
@@ -38,6 +39,9 @@ def librdkafka_producer():
         elif ROLE == "produce":
             report("record", record.partition(), record.value().decode())
 
+    group = SETTINGS.pop("offsets-of", None)
+    work_seconds = float(SETTINGS.pop("seconds-before-commit", 0))
+    membership = group and Consumer({"group.id": group}).consumer_group_metadata()
     own = {"transactional.id": NAME} if ROLE == "transact" else {}
     producer = Producer({"bootstrap.servers": BOOTSTRAP, **own, **SETTINGS})
     if ROLE == "transact":
@@ -47,6 +51,10 @@ def librdkafka_producer():
             producer.begin_transaction()
         for partition in PARTITIONS:
             producer.produce(TOPIC, str(number), partition=partition, on_delivery=delivered)
+        if group:
+            producer.flush()
+            producer.send_offsets_to_transaction([TopicPartition(TOPIC, 0, number)], membership)
+            time.sleep(work_seconds)
         if ROLE == "transact":
             producer.commit_transaction()
             for partition in PARTITIONS:
@@ -74,6 +82,51 @@ def librdkafka_consumer():
                 report("error", record.error())
             else:
                 report("record", record.partition(), record.offset())
+
+
+def keep_listing(list_groups):
+    for number in itertools.count():
+        try:
+            list_groups()
+            report("record", 0, number)
+        except Exception as error:
+            report("error", repr(error))
+        time.sleep(INTERVAL_SECONDS)
+
+
+def librdkafka_admin():
+    from confluent_kafka import KafkaException
+    from confluent_kafka.admin import AdminClient
+
+    def list_groups():
+        if errors := admin.list_consumer_groups(request_timeout=2).result().errors:
+            raise KafkaException(*errors)
+
+    admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
+    admin.list_topics(TOPIC)
+    keep_listing(list_groups)
+
+
+def kafka_python_admin():
+    from kafka import KafkaAdminClient
+
+    admin = KafkaAdminClient(**python_settings())
+    admin.describe_topics([TOPIC])
+    keep_listing(getattr(admin, "list_groups", None) or admin.list_consumer_groups)
+
+
+def aiokafka_admin():
+    from aiokafka.admin import AIOKafkaAdminClient
+
+    async def connect():
+        admin = AIOKafkaAdminClient(**python_settings())
+        await admin.start()
+        await admin.describe_topics([TOPIC])
+        return admin
+
+    with asyncio.Runner() as runner:
+        admin = runner.run(connect())
+        keep_listing(lambda: runner.run(admin.list_consumer_groups()))
 
 
 def kafka_python_producer():
@@ -137,13 +190,15 @@ async def aiokafka_consumer():
 
 
 def main():
-    writes = ROLE in ("produce", "transact")
     if importlib.util.find_spec("confluent_kafka"):
-        (librdkafka_producer if writes else librdkafka_consumer)()
+        producer, consumer, admin = librdkafka_producer, librdkafka_consumer, librdkafka_admin
     elif importlib.util.find_spec("aiokafka"):
-        asyncio.run(aiokafka_producer() if writes else aiokafka_consumer())
+        producer, consumer, admin = aiokafka_producer, aiokafka_consumer, aiokafka_admin
     else:
-        (kafka_python_producer if writes else kafka_python_consumer)()
+        producer, consumer, admin = kafka_python_producer, kafka_python_consumer, kafka_python_admin
+    client = {"produce": producer, "transact": producer, "admin": admin}.get(ROLE, consumer)
+    # Only a coroutine function returns.
+    asyncio.run(client())
 
 
 if __name__ == "__main__":

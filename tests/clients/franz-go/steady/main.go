@@ -47,6 +47,9 @@ func main() {
 	if role == "produce" || role == "transact" {
 		produce(client, topic, strings.Split(os.Args[5], ","), role == "transact")
 	}
+	if role == "admin" {
+		keepListing(client, topic)
+	}
 	if os.Getenv("VISITED") != "" {
 		// This request goes to every broker.
 		_, err := client.Request(context.Background(), kmsg.NewPtrListGroupsRequest())
@@ -61,8 +64,6 @@ func main() {
 
 func produce(client *kgo.Client, topic string, partitions []string, transacts bool) {
 	ctx := context.Background()
-	interval, err := time.ParseDuration(os.Getenv("INTERVAL_MS") + "ms")
-	must(err)
 	for number := 0; ; number++ {
 		fmt.Println("sending")
 		if transacts {
@@ -87,8 +88,29 @@ func produce(client *kgo.Client, topic string, partitions []string, transacts bo
 				fmt.Println("record", partition, number)
 			}
 		}
-		time.Sleep(interval)
+		pause()
 	}
+}
+
+func keepListing(client *kgo.Client, topic string) {
+	describe := kmsg.NewPtrMetadataRequest()
+	describe.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
+	_, err := client.Request(context.Background(), describe)
+	must(err)
+	for number := 0; ; number++ {
+		if _, err := client.Request(context.Background(), kmsg.NewPtrListGroupsRequest()); err != nil {
+			fmt.Println("error", err)
+		} else {
+			fmt.Println("record", 0, number)
+		}
+		pause()
+	}
+}
+
+func pause() {
+	interval, err := time.ParseDuration(os.Getenv("INTERVAL_MS") + "ms")
+	must(err)
+	time.Sleep(interval)
 }
 
 func must(err error) {
