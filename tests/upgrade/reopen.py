@@ -3,6 +3,7 @@ them, and continues writing.
 
     reopen.py KLAMM [NAME...]     NAME as in tests/data/klamm-NAME.tar.xz; all without one
 """
+import subprocess
 import sys
 import time
 
@@ -43,6 +44,7 @@ def reopen(klamm, name):
         more = f"\n… and {len(lines) - LINES_SHOWN} more lines" if len(lines) > LINES_SHOWN else ""
         assert not lines, f"{name} does not open as it was written:\n" + "\n".join(lines[:LINES_SHOWN]) + more
         say(f"{sum(len(lines) for lines in expected.values())} lines in {len(expected)} sections are as {name} wrote them")
+        level_11_is_needed(cluster)
         cluster.run("scrub", "run")
         scrubs = cluster.json("scrub", "status")["brokers"]
         assert not any(one["segments_found"] for one in scrubs), f"the scrub takes old files for damage: {scrubs}"
@@ -52,6 +54,18 @@ def reopen(klamm, name):
         for number, node in cluster.nodes.items():
             errors = [line for line in (node.folder / "log").read_text().splitlines() if " ERROR " in line]
             assert not errors, f"node {number} reports errors:\n" + "\n".join(errors[:LINES_SHOWN])
+
+
+def level_11_is_needed(cluster):
+    """An older node would ignore the record limit, and would make the unregistered controller a voter."""
+    for line in (
+        "klamm topic create capped max.decompressed.message.bytes=100",
+        "klamm config alter --cluster max.decompressed.message.bytes=100",
+        "kafka-cluster unregister-controller --id 9",
+    ):
+        command = [*line.split(), "--bootstrap-server", cluster.bootstrap()]
+        done = subprocess.run(command, executable=cluster.klamm, capture_output=True, text=True, check=False)
+        assert done.returncode != 0 and "need metadata level 11" in done.stderr, done
 
 
 def needs_the_journals(cluster):
