@@ -81,7 +81,7 @@ def test_a_broker_removes_and_unregisters_controllers(nodes: Nodes, tmp_path: Pa
     assert set(directories()) == {leader, second}
     assert f"Unregistered KRaft controller {second}" in tool(f"{remove(second)} --unregister")
     until("the running controller is an observer again", lambda: second in directories())
-    until("the audit log has both changes", lambda: (tmp_path / "4.log").read_text().count("unregister controller") == 2)
+    until("both changes are audited", lambda: (tmp_path / "4.log").read_text().count("unregister controller") == 2)
 
 
 def test_the_alternatives_to_bootstrap_controller(nodes: Nodes, tmp_path: Path) -> None:

@@ -214,12 +214,7 @@ fn dead_letters_wait_for_their_topic_and_are_replayed_with_or_without_a_copy() {
         assert_eq!(queue.read(group, "%v%h"), queue.read("jobs", "%v%h"));
     }
 
-    // The large record fits only if it is compressed, and then exceeds the other limit.
-    queue.run("topic create dlq.capped --partitions 1 errors.deadletterqueue.group.enable=true max.message.bytes=15000 max.decompressed.message.bytes=1000");
-    queue.fail_all("capped", "errors.deadletterqueue.copy.record.enable=true");
-    queue.wait_for("klamm_share_dead_lettered_records", 9);
-    assert_eq!(queue.read("dlq.capped", "%v"), ["", "rejected", "released"]);
-
+    check_decompressed_limit(&queue);
     queue.run("topic delete-records jobs --before end");
     let partial = queue.run_with("", "deadletter replay dlq.copies --all --again");
     assert!(
@@ -228,4 +223,12 @@ fn dead_letters_wait_for_their_topic_and_are_replayed_with_or_without_a_copy() {
     );
     assert_eq!(queue.read("jobs", "%v"), ["rejected", "released"]);
     queue.runtime.block_on(queue.cluster.stop());
+}
+
+/// The large record fits only if it is compressed, and then exceeds the limit for its decompressed size.
+fn check_decompressed_limit(queue: &Queue) {
+    queue.run("topic create dlq.capped --partitions 1 errors.deadletterqueue.group.enable=true max.message.bytes=15000 max.decompressed.message.bytes=1000");
+    queue.fail_all("capped", "errors.deadletterqueue.copy.record.enable=true");
+    queue.wait_for("klamm_share_dead_lettered_records", 9);
+    assert_eq!(queue.read("dlq.capped", "%v"), ["", "rejected", "released"]);
 }
