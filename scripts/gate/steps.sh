@@ -210,6 +210,9 @@ run_franz-go() { tests/clients/run "$tested/klamm" franz-go; }
 step silent-host - needs=venv,java,go,kcat,binaries reads="$python",scripts/kafka-peer by=prove
 run_silent-host() { tests/clients/run "$tested/klamm" silent-host; }
 
+step killed-broker - needs=venv,java,go,binaries reads="$python",scripts/kafka-peer by=prove
+run_killed-broker() { tests/clients/run "$tested/klamm" killed-broker; }
+
 step ecosystem - needs=venv,java,go,binaries reads="$python",tests/ecosystem,scripts/kafka-peer by=prove
 run_ecosystem() { tests/ecosystem/run "$tested/klamm"; }
 
