@@ -41,6 +41,7 @@ def librdkafka_producer():
 
     group = SETTINGS.pop("offsets-of", None)
     work_seconds = float(SETTINGS.pop("seconds-before-commit", 0))
+    lists_topics = SETTINGS.pop("lists-topics", None)
     membership = group and Consumer({"group.id": group}).consumer_group_metadata()
     own = {"transactional.id": NAME} if ROLE == "transact" else {}
     producer = Producer({"bootstrap.servers": BOOTSTRAP, **own, **SETTINGS})
@@ -53,6 +54,8 @@ def librdkafka_producer():
             producer.produce(TOPIC, str(number), partition=partition, on_delivery=delivered)
         if group:
             producer.flush()
+            if lists_topics:
+                producer.list_topics()
             producer.send_offsets_to_transaction([TopicPartition(TOPIC, 0, number)], membership)
             time.sleep(work_seconds)
         if ROLE == "transact":

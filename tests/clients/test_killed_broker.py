@@ -19,7 +19,7 @@ CONTROL = {"failover_hold_ms": 0, "prompted_clients": "none"}
 DROPPING = ["confluent-kafka==2.10.0", "confluent-kafka"]
 # Every library is held, whether or not the broker recognises it.
 LIBRARIES = [*UNPROMPTED, *PROMPTED, DROPPING[0]]
-INSTANCES = 3
+INSTANCES = {"produce": 3, "consume": 3, "admin": 5}
 WATCH_SECONDS = 12
 # The kill may interrupt an admin client's call, which then takes its timeout of 2 s.
 TOLERANCE_SECONDS = {"produce": 1.5, "consume": 1.5, "admin": 3}
@@ -41,7 +41,7 @@ def test_bystanders_pause_no_longer_than_without_holds(library):
         (control, control_scene), (cluster, scene) = start(stack, **CONTROL), start(stack)
         for each in (control_scene, scene):
             for role in TOLERANCE_SECONDS:
-                for _ in range(INSTANCES):
+                for _ in range(INSTANCES[role]):
                     each.start_bystander(Client(library, role), SURVIVORS)
                 each.wait_until_steady()
         bystanders = scene.running[:]
@@ -90,7 +90,8 @@ def test_transactions_with_offsets_outlast_the_groups_coordinator(library, fault
         (control, control_scene), (cluster, scene) = start(stack, **CONTROL), start(stack)
         for each in (control_scene, scene):
             for transaction_at in (VICTIM, SURVIVORS[0]):
-                for settings in ("", "seconds-before-commit=1.2"):
+                # A listing of all topics drops the dead broker, so that only a prompt can free the producer.
+                for settings in ("", "seconds-before-commit=1.2", "lists-topics=true"):
                     start_processor(each, library, VICTIM, transaction_at, settings)
         affected = len(scene.running)
         # To its coordinator, a slow commit looks like the hang.
