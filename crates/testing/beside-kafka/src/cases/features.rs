@@ -30,7 +30,7 @@ pub fn cases(cases: &mut Cases) {
         ("no feature", vec![]),
         (
             "the current levels",
-            vec![(TRANSACTIONS, 2), ("group.version", 1), ("share.version", 1)],
+            vec![(TRANSACTIONS, 2), ("group.version", 1), ("share.version", 2)],
         ),
         ("an unknown feature", vec![("no.such.feature", 1)]),
         ("an unknown feature at level 0", vec![("no.such.feature", 0)]),
