@@ -61,9 +61,9 @@ def check_scale_out(klamm: str, folder: Path, version: str, older: str) -> str:
         assert "has caught up" in history(counter)
         counter.count_more()
         application.home = streams_home(older)
-        counter.launch(3, ONE_THREAD)
-        application.wait_until_stable("streams", 3)
-        assert stateful(counter, 3, "active"), "the older client has no stateful task"
+        counter.launch(3, {"num.stream.threads": 2})
+        members = application.wait_until_stable("streams", 4)["members"]
+        assert [len(one["tasks"]["active"]) for one in members] == [2] * 4, "the older client lacks tasks"
         counter.count_more()
         return f"two tasks move after their warm-ups, and an instance of {older} needs none; {counter.verdict()}"
 
