@@ -84,5 +84,6 @@ def check_empty_state_and_tags(klamm: str, folder: Path, version: str) -> str:
         flags = ["--bootstrap-server", counter.bootstrap, "--describe", "--group", "counter", "--topology"]
         topology = output(*jvm(JARS), "org.apache.kafka.tools.streams.StreamsGroupCommand", *flags)
         assert "(stores: [counts])" in topology and "(topic: counts)" in topology, topology
-        assert output(klamm, "kafka-streams-groups", *flags) == topology
+        (tool := folder / "kafka-streams-groups").symlink_to(klamm)
+        assert output(str(tool), *flags) == topology
         return f"every standby is in the other zone, and both tools print the same topology; {counter.verdict()}"

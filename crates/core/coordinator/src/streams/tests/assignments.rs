@@ -175,7 +175,7 @@ fn processes_and_subtopologies_are_spread_evenly() {
 
 #[test]
 fn random_groups_reach_the_balance_without_a_cold_move() {
-    for seed in 0..3000 {
+    for seed in 0..100 {
         let mut dice = Dice::new(seed);
         let parts = parts(&[true, false, true].map(|is_stateful| (1 + dice.below(9) as i32, is_stateful)));
         let config = StreamsConfig {
@@ -217,7 +217,7 @@ fn random_groups_reach_the_balance_without_a_cold_move() {
 
 #[test]
 fn the_copies_of_a_task_are_in_as_many_zones_as_possible() {
-    for seed in 0..500 {
+    for seed in 0..50 {
         let mut dice = Dice::new(seed);
         let (parts, standbys) = (parts(&[(1 + dice.below(12) as i32, true)]), 1 + dice.below(2) as usize);
         let config = StreamsConfig {

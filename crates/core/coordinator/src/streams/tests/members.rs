@@ -125,6 +125,8 @@ fn a_heartbeat_without_news_stores_and_repeats_nothing() {
     let expected = HeartbeatReply {
         member_epoch: thread.epoch,
         interval_ms: 1000,
+        task_offset_interval_ms: 60_000,
+        acceptable_recovery_lag: 10_000,
         endpoints_epoch: thread.endpoints_epoch,
         ..HeartbeatReply::default()
     };

@@ -24,10 +24,6 @@ fn stateful(threads: &[Thread]) -> Vec<(usize, usize)> {
         .collect()
 }
 
-fn configure(bench: &mut Bench, streams: StreamsConfig) {
-    bench.shard.set_settings(Arc::new(Settings { streams, ..settings(0) }));
-}
-
 #[test]
 fn a_task_moves_once_its_lag_is_acceptable_also_after_a_failover() {
     let (mut bench, mut threads) = scaled_out();
@@ -76,6 +72,7 @@ fn a_warmup_waits_only_while_it_makes_progress() {
             reply.member_epoch > epoch
         });
         assert_eq!(ended, Some(expected));
+        threads[1].position = Some([0, END]);
         settle(&mut bench, &mut threads);
         assert_eq!(stateful(&threads), [(4, 0), (2, 1)]);
     }
@@ -105,13 +102,9 @@ fn older_clients_and_sibling_threads_get_tasks_at_once() {
 fn a_new_warmup_count_takes_effect_at_once() {
     let (mut bench, mut threads) = scaled_out();
     for (warmup_replicas, expected) in [(20, (0, 3)), (1, (0, 1)), (0, (3, 0))] {
-        configure(
-            &mut bench,
-            StreamsConfig {
-                warmup_replicas,
-                ..StreamsConfig::default()
-            },
-        );
+        let mut settings = settings(0);
+        settings.streams.warmup_replicas = warmup_replicas;
+        bench.shard.set_settings(Arc::new(settings));
         settle(&mut bench, &mut threads);
         assert_eq!(stateful(&threads)[1], expected);
     }
@@ -145,15 +138,9 @@ fn a_restarted_application_finds_its_state_on_disk() {
 
 #[test]
 fn only_newer_clients_hear_of_missing_tags() {
-    let mut bench = bench(2, 0);
-    let rack_tags = ["zone", "cell"].map(str::to_owned).into();
-    configure(
-        &mut bench,
-        StreamsConfig {
-            rack_tags,
-            ..StreamsConfig::default()
-        },
-    );
+    let mut settings = settings(0);
+    settings.streams.rack_tags = ["zone", "cell"].map(str::to_owned).into();
+    let mut bench = Bench::new(settings, word_topics(2));
     let mut threads = [Thread::cold("a1"), Thread::new("b1")];
     settle(&mut bench, &mut threads);
     let epoch = threads[0].epoch;
