@@ -8,7 +8,7 @@ use crate::history::{Happened, Removal};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn sentences(bench: &Bench) -> Vec<String> {
+pub(super) fn sentences(bench: &Bench) -> Vec<String> {
     bench.history.iter().map(sentence).collect()
 }
 
@@ -125,6 +125,8 @@ fn a_heartbeat_without_news_stores_and_repeats_nothing() {
     let expected = HeartbeatReply {
         member_epoch: thread.epoch,
         interval_ms: 1000,
+        task_offset_interval_ms: 60_000,
+        acceptable_recovery_lag: 10_000,
         endpoints_epoch: thread.endpoints_epoch,
         ..HeartbeatReply::default()
     };
@@ -316,7 +318,7 @@ fn invalid_heartbeats_are_refused() {
         &|call| call.active = unknown(),
         &|call| call.topology = None,
         &|call| call.process = None,
-        &|call| call.has_task_offsets = true,
+        &|call| call.offsets = Some((0..=20_000).map(|it| (task("1", it), 0)).collect()),
         &|call| call.tags = Some(vec![(String::new(), String::new()); 10_000]),
         &|call| call.topology.as_mut().unwrap().subtopologies[0].source_patterns = vec![".*".to_owned()],
     ];
