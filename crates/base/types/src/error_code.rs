@@ -183,8 +183,6 @@ table! {
     StreamsInvalidTopologyEpoch 131 "STREAMS_INVALID_TOPOLOGY_EPOCH" n "the topology's epoch is invalid";
     StreamsTopologyFenced 132 "STREAMS_TOPOLOGY_FENCED" n "the topology's epoch is outdated";
     ShareSessionLimitReached 133 "SHARE_SESSION_LIMIT_REACHED" r "there are too many share sessions";
-    GroupDeletionFailed 134 "GROUP_DELETION_FAILED" n "the group could not be deleted";
-    StreamsTopologyDescriptionUpdateFailed 135 "STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED" n "the topology description was not stored";
 }
 
 impl ErrorCode {
@@ -214,8 +212,8 @@ mod tests {
         for &error in ErrorCode::ALL {
             assert_eq!(ErrorCode::from_code(error.code()), Some(error));
         }
-        assert_eq!(ErrorCode::ALL.len(), 137);
-        assert_eq!(ErrorCode::from_code(136), None);
+        assert_eq!(ErrorCode::ALL.len(), 135);
+        assert_eq!(ErrorCode::from_code(134), None);
         assert_eq!(ErrorCode::NotLeaderOrFollower.name(), "NOT_LEADER_OR_FOLLOWER");
         // Scripts search for these sentences when they delete groups, because Kafka's responses contain no text for
         // these errors.

@@ -41,7 +41,7 @@ fn replace(draft: &mut Draft<'_>, call: &Description) -> Result<(), Refusal> {
         );
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
-    let failed = |cause| Refusal::new(ErrorCode::StreamsTopologyDescriptionUpdateFailed, cause);
+    let failed = |cause| Refusal::new(ErrorCode::MessageTooLarge, cause);
     if call.encoded.len() > BYTES_MAX {
         return Err(failed("the topology description exceeds 512 KiB"));
     }

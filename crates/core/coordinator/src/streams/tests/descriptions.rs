@@ -56,7 +56,7 @@ fn a_description_needs_a_member_the_epoch_and_room() {
     started(&mut bench, ["a1"]);
     assert_eq!(push(&mut bench, "b1", 0, 1), Err(ErrorCode::UnknownMemberId));
     assert_eq!(push(&mut bench, "a1", 1, 1), Err(ErrorCode::InvalidRequest));
-    let failed = Err(ErrorCode::StreamsTopologyDescriptionUpdateFailed);
+    let failed = Err(ErrorCode::MessageTooLarge);
     assert_eq!(push(&mut bench, "a1", 0, (512 << 10) + 1), failed);
     let before = bench.shard.bytes();
     push(&mut bench, "a1", 0, 100_000).unwrap();

@@ -22,6 +22,8 @@ use crate::context::Client;
 use crate::net::request::{Answer, Request};
 
 const STORED_VERSION: i16 = 0;
+/// STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED. A new variant of `ErrorCode` would break exhaustive matches in users' programs.
+const UPDATE_FAILED: i16 = 135;
 
 // The types of nodes.
 const SOURCE: i8 = 1;
@@ -38,7 +40,10 @@ pub(crate) async fn store(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let failure = send(client, request.decode(&body)?).await.err();
     request.answer(&StreamsGroupTopologyDescriptionUpdateResponse {
-        error_code: failure.as_ref().map_or(0, |failure| failure.error.code()),
+        error_code: failure.as_ref().map_or(0, |failure| match failure.error {
+            ErrorCode::MessageTooLarge => UPDATE_FAILED,
+            other => other.code(),
+        }),
         error_message: failure.as_ref().and_then(|failure| failure.message.as_deref()),
         ..Default::default()
     })
