@@ -28,7 +28,7 @@ fn most_votes_choose_the_assignor() {
     world.beat(&vote("c", Some("uniform")));
     world.beat(&vote("d", Some("uniform")));
     assert_eq!(world.group().unwrap().assignor(), "uniform");
-    // A change of the preferred assignor does not start a rebalance.
+    // A change of the preferred assignor starts a rebalance.
     let epoch = world.group().unwrap().epoch;
     world.beat(&ConsumerHeartbeat {
         server_assignor: Some("range".to_owned()),
@@ -36,7 +36,7 @@ fn most_votes_choose_the_assignor() {
     });
     assert_eq!(
         (world.group().unwrap().assignor(), world.group().unwrap().epoch),
-        ("range", epoch)
+        ("range", epoch + 1)
     );
 }
 

@@ -54,6 +54,9 @@ pub fn advance(draft: &mut Draft<'_>, step: Step<'_>) -> Result<Outcome, Refusal
     let names_changed = step.after.subscribed_names != before.subscribed_names;
     let pattern_changed = step.after.subscribed_regex != before.subscribed_regex;
     let was_stable = consumer(draft).is_none_or(|group| group.is_empty() || group.is_stable());
+    let former_assignor = (step.after.server_assignor != before.server_assignor)
+        .then(|| consumer(draft).map(|group| group.assignor().to_owned()))
+        .flatten();
     let tombstone = pattern_changed.then(|| tombstone_of_pattern(draft, &before)).flatten();
     if step.before.as_ref() != Some(&step.after) {
         draft.record(RecordsOf(draft.name()).member(step.id, Some(step.after.metadata())));
@@ -78,16 +81,20 @@ pub fn advance(draft: &mut Draft<'_>, step: Step<'_>) -> Result<Outcome, Refusal
     } else {
         Subscription::Same
     };
+    let assignor_changed =
+        former_assignor.is_some_and(|former| consumer(draft).is_some_and(|group| group.assignor() != former));
+    let rebalances = assignor_changed || subscription == Subscription::Changed;
     let cause = || match step.before {
         None => format!("member {} joined", step.id),
+        Some(_) if assignor_changed => format!("member {} changed the group's assignor", step.id),
         Some(_) => format!("member {} changed its subscription", step.id),
     };
     let unchecked = has_new_reader || consumer(draft).is_some_and(|group| !group.topics_checked);
     if unchecked {
         resolve_patterns(draft);
     }
-    if unchecked || subscription == Subscription::Changed {
-        targets::refresh(draft, (subscription == Subscription::Changed).then(cause), was_stable);
+    if unchecked || rebalances {
+        targets::refresh(draft, rebalances.then(cause), was_stable);
     }
     targets::update(draft);
     Ok(reconcile(draft, &step, subscription))

@@ -31,7 +31,8 @@ pub fn topics_changed(draft: &mut Draft<'_>) {
     refresh(draft, None, was_stable);
 }
 
-/// Raises the group's epoch if a subscription changed, in which case `cause` is given, or if the subscribed topics did.
+/// Raises the group's epoch if a subscription or the assignor changed, in which case `cause` is given, or if the
+/// subscribed topics did.
 pub(super) fn refresh(draft: &mut Draft<'_>, cause: Option<String>, was_stable: bool) {
     let topics = draft.topics;
     let Some(group) = consumer(draft) else {
