@@ -25,7 +25,11 @@ pub(super) fn digest(member: &Member) -> i64 {
         hash.field(&task.partition.to_be_bytes());
         hash.field(&[grant.role() as u8]);
     }
-    hash.finish()
+    // The digests are added up, and FNV is almost linear in its last bytes. Without a second round, the changes of two
+    // members that swap the roles of a task can cancel out.
+    let mut mixed = Fnv::default();
+    mixed.field(&hash.finish().to_le_bytes());
+    mixed.finish()
 }
 
 /// 0 if no member has an endpoint, and positive otherwise.

@@ -151,7 +151,8 @@ impl Application {
 #[test]
 fn no_task_is_held_twice_and_the_group_recovers() {
     let mut with_warmups = 0;
-    for seed in 0..10 {
+    // Seed 78 once changed the endpoints without changing their epoch.
+    for seed in (0..9).chain([78]) {
         let mut application = Application {
             seed,
             dice: Dice::new(seed),
