@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn the_table() {
-        assert_eq!(ApiKey::ALL.len(), 82);
+        assert_eq!(ApiKey::ALL.len(), 83);
         for &key in ApiKey::ALL {
             assert_eq!(ApiKey::from_code(key.code()), Some(key));
         }

@@ -188,14 +188,15 @@ async fn groups_loggers_and_client_metrics() {
     let reply = front.call(&asked(32, "g", None), 4).await;
     let expected = [
         (own("consumer.assignment.interval.ms"), own("0"), 5, false),
+        (own("consumer.assignor.offload.enable"), own("true"), 5, false),
         (own("consumer.heartbeat.interval.ms"), own("5000"), 5, false),
         (own("consumer.session.timeout.ms"), own("50000"), 8, false),
     ];
-    assert_eq!(values(&reply)[..3], expected);
+    assert_eq!(values(&reply)[..4], expected);
     assert!(values(&reply).contains(&(own("share.auto.offset.reset"), own("latest"), 5, false)));
     let response = reply.read::<DescribeConfigsRequest<'_>>();
     assert_eq!(
-        response.results[0].configs[2].synonyms,
+        response.results[0].configs[3].synonyms,
         [
             synonym("consumer.session.timeout.ms", "50000", 8),
             synonym("group.consumer.session.timeout.ms", "45000", 5)
