@@ -42,6 +42,7 @@ def librdkafka_producer():
     group = SETTINGS.pop("offsets-of", None)
     work_seconds = float(SETTINGS.pop("seconds-before-commit", 0))
     lists_topics = SETTINGS.pop("lists-topics", None)
+    written = [] if SETTINGS.pop("offsets-only", None) else PARTITIONS
     membership = group and Consumer({"group.id": group}).consumer_group_metadata()
     own = {"transactional.id": NAME} if ROLE == "transact" else {}
     producer = Producer({"bootstrap.servers": BOOTSTRAP, **own, **SETTINGS})
@@ -50,7 +51,7 @@ def librdkafka_producer():
     for number in numbers():
         if ROLE == "transact":
             producer.begin_transaction()
-        for partition in PARTITIONS:
+        for partition in written:
             producer.produce(TOPIC, str(number), partition=partition, on_delivery=delivered)
         if group:
             producer.flush()

@@ -91,11 +91,11 @@ def test_transactions_with_offsets_outlast_the_groups_coordinator(library, fault
         for each in (control_scene, scene):
             for transaction_at in (VICTIM, SURVIVORS[0]):
                 # A listing of all topics drops the dead broker, so that only a prompt can free the producer.
-                for settings in ("", "seconds-before-commit=1.2", "lists-topics=true"):
+                for settings in ("", "seconds-before-commit=2", "lists-topics=true"):
                     start_processor(each, library, VICTIM, transaction_at, settings)
         affected = len(scene.running)
         # To its coordinator, a slow commit looks like the hang.
-        start_processor(scene, library, *SURVIVORS, "seconds-before-commit=1.2")
+        start_processor(scene, library, *SURVIVORS, "seconds-before-commit=2")
         control_scene.wait_until_steady()
         scene.wait_until_steady()
         assert count(cluster, "coordinator_prompts") == 0
@@ -116,3 +116,17 @@ def test_transactions_with_offsets_outlast_the_groups_coordinator(library, fault
             assert not one.troubles, one.client
             for partition in one.partitions:
                 check(cluster, one, partition)
+
+
+@pytest.mark.parametrize("library", selected(DROPPING))
+def test_a_producer_without_a_connection_to_a_survivor_finds_the_new_coordinator(library):
+    """A producer that sends no records connects to one random broker. Its first lookup fails if that is the victim."""
+    with ExitStack() as stack:
+        cluster, scene = start(stack)
+        for _ in range(18):
+            start_processor(scene, library, VICTIM, SURVIVORS[0], "offsets-only=true")
+        scene.wait_until_steady()
+        cluster.kill(VICTIM)
+        # The first commit may belong to offsets from before the kill.
+        scene.wait_until_steady()
+        scene.wait_until_steady()

@@ -20,8 +20,9 @@ use tokio::time::Instant;
 use crate::api::coordinator::partition_of;
 use crate::context::Client;
 
-/// Longer than the 500 ms after which the producer repeats a failed TxnOffsetCommit by itself.
-const CHECK_INTERVAL: Duration = Duration::from_millis(750);
+/// The producer looks for the coordinator at most once a second, and an attempt without a connection counts too. It would
+/// ignore an earlier prompt.
+const CHECK_INTERVAL: Duration = Duration::from_millis(1500);
 /// A forgotten producer may get a needless prompt.
 const ENTRIES_MAX: usize = 16_384;
 
