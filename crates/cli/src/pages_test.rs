@@ -124,9 +124,9 @@ fn settings_of_topics() {
 fn settings_of_the_cluster() {
     let head = "| cluster setting | default | accepted | description |\n| --- | --- | --- | --- |\n";
     let rows = CLUSTER_SETTINGS.iter().map(|setting| {
-        let (name, default) = (setting.name, setting.default);
+        let (name, default) = (setting.name, shown(setting.default));
         let accepted = accepted(setting.bounds, setting.kind);
-        format!("| `{name}` | `{default}` | {accepted} | {} |\n", setting.doc)
+        format!("| `{name}` | {default} | {accepted} | {} |\n", setting.doc)
     });
     has_table(PAGE, head, rows.collect());
 }
