@@ -21,7 +21,7 @@ use crate::context::Client;
 const LISTING_TIME: Duration = Duration::from_secs(1);
 
 /// What a connection shows about its client's need for a killed broker in the broker list. An admin client must not
-/// learn of that broker, because it lists groups by asking every broker that it knows.
+/// learn of that broker, because a group listing goes to every known broker.
 #[derive(Default)]
 pub(crate) struct Usage {
     carries_records: AtomicBool,
@@ -102,7 +102,7 @@ impl Client {
     ///
     /// If one response both moves a partition and drops its former leader, librdkafka forgets the new leader until its
     /// next scan, up to a second later. Only a broker whose port has refused a connection is listed: the removal of a
-    /// silent broker is what ends a client's requests to it.
+    /// silent broker ends the client's pending requests there.
     pub fn just_killed(&self, image: &Image) -> Vec<NodeId> {
         let hold = self.shared.settings.failover_hold;
         if hold.is_zero() || !self.peer_state.drops_unlisted_brokers() {

@@ -276,7 +276,7 @@ async fn remove(running: &Running, change: VoterChange) -> Result<(), VotersErro
     Ok(())
 }
 
-/// An unknown node is no error: the removal of a dead voter has already dropped it, and Kafka's tool unregisters it next.
+/// An unknown node is no error: Kafka's tool sends this request after removing a voter, and a dead voter is gone by then.
 async fn unregister(running: &Running, change: VoterChange) -> Result<(), VotersError> {
     let (_turn, membership) = turn(running).await?;
     let is_meant = |id: &RaftId| membership.get_node(id).is_some_and(|member| change.means(member));

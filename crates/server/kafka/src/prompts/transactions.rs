@@ -1,8 +1,8 @@
 //! Frees librdkafka's transactional producer from waiting for a group's former coordinator.
 //!
 //! The producer caches the group's coordinator, and keeps that entry when the broker leaves the metadata. After its next
-//! AddOffsetsToTxn it waits, without a timeout, for a connection that it never opens. It looks for a new coordinator only
-//! when one of its other connections opens or closes.
+//! AddOffsetsToTxn, the producer waits for the removed broker without a timeout. A new lookup starts only
+//! when another connection opens or closes.
 //!
 //! The transaction's coordinator sees that hang as an AddOffsetsToTxn that no EndTxn follows. It closes the idle
 //! connection, if the group's coordinator may have moved since the producer's last commit. A producer that was merely
