@@ -1,3 +1,4 @@
+import static net.bytebuddy.matcher.ElementMatchers.any;
 import static net.bytebuddy.matcher.ElementMatchers.named;
 import static net.bytebuddy.matcher.ElementMatchers.namedOneOf;
 import static net.bytebuddy.matcher.ElementMatchers.takesArguments;
@@ -5,10 +6,12 @@ import static net.bytebuddy.matcher.ElementMatchers.takesArguments;
 import java.io.File;
 import java.nio.file.Files;
 import java.util.Arrays;
+import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import net.bytebuddy.ByteBuddy;
 import net.bytebuddy.asm.Advice;
+import net.bytebuddy.asm.MemberSubstitution;
 import net.bytebuddy.dynamic.DynamicType;
 import net.bytebuddy.implementation.MethodCall;
 import net.bytebuddy.implementation.StubMethod;
@@ -41,6 +44,20 @@ public class Patches {
         change("kafka.api.AbstractAuthorizerIntegrationTest")
             .method(named("clientPrincipal")).intercept(call("clientPrincipal"))
             .make().saveIn(folder);
+        // Klamm always tracks eligible leader replicas. The tests of unclean elections run with that feature on.
+        change("kafka.api.PlaintextAdminIntegrationTest")
+            .method(named("disableEligibleLeaderReplicas")).intercept(StubMethod.INSTANCE)
+            .make().saveIn(folder);
+        // This class compares two longs only to check a JVM metric.
+        var metricCheck = named("assertEquals").and(takesArguments(long.class, long.class));
+        change("org.apache.kafka.server.UncleanLeaderElectionTest")
+            .visit(MemberSubstitution.relaxed().method(metricCheck).stub().on(any()))
+            .method(namedOneOf("disableEligibleLeaderReplicas", "getLeaderElectionCount")).intercept(StubMethod.INSTANCE)
+            .make().saveIn(folder);
+        // Each Connect worker would otherwise scan the whole class path for plug-ins.
+        for (var kit : List.of("EmbeddedConnectCluster", "EmbeddedConnectStandalone")) {
+            replaceText(folder, "org.apache.kafka.connect.util.clusters." + kit, Map.of("hybrid_fail", "service_load"));
+        }
         // Klamm has no setting for tiny segments, but an index of 10 bytes is always full and has the same effect.
         replaceText(folder, PURGE_TEST, Map.of("internal.segment.bytes", "delete.retention.ms", "segment.ms", "segment.index.bytes"));
     }

@@ -31,6 +31,7 @@ import org.apache.kafka.metadata.BrokerState;
 import org.apache.kafka.metadata.KRaftMetadataCache;
 import org.apache.kafka.metadata.LeaderAndIsr;
 import org.apache.kafka.metadata.LeaderRecoveryState;
+import org.apache.kafka.server.BrokerLifecycleManager;
 import org.apache.kafka.server.authorizer.Authorizer;
 import org.apache.kafka.storage.internals.log.ProducerStateEntry;
 import org.apache.kafka.storage.internals.log.ProducerStateManager;
@@ -100,6 +101,9 @@ final class Views {
         answers.put("boundPort", call -> node.port(call.<ListenerName>getArgument(0).value()));
         answers.put("socketServer", call -> stub(SocketServer.class, answers));
         answers.put("dataPlaneRequestProcessor", call -> stub(KafkaApis.class, answers));
+        answers.put("lifecycleManager", call -> stub(BrokerLifecycleManager.class, Map.of(
+            "initialUnfenceFuture", unused -> CompletableFuture.completedFuture(null))));
+        answers.put("brokerId", call -> node.id);
         answers.put("metadataCache", call -> metadataCache());
         answers.put("replicaManager", call -> replicaManager());
         answers.put("logManager", call -> logManager());
@@ -153,6 +157,8 @@ final class Views {
                 ? probe.partition(partition) : probe.topic(call.getArgument(0))).isPresent(),
             "getTopicId", call -> probe.topic(call.getArgument(0)).map(topic -> topic.topicId()).orElse(Uuid.ZERO_UUID),
             "numPartitions", call -> probe.topic(call.getArgument(0)).map(topic -> topic.partitions().size()),
+            "getPartitionLeaderEndpoint", call -> probe.partition(new TopicPartition(call.getArgument(0), call.getArgument(1)))
+                .map(one -> probe.metadata().brokersById().get(one.leaderId())),
             "getLeaderAndIsr", call -> probe.partition(new TopicPartition(call.getArgument(0), call.getArgument(1)))
                 .map(one -> new LeaderAndIsr(one.leaderId(), one.leaderEpoch(), one.isrNodes(), LeaderRecoveryState.RECOVERED, 0))));
     }
