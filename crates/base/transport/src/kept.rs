@@ -18,6 +18,8 @@ use crate::round_trips::RoundTrips;
 /// The pause between two measurements of a peer. It grows with the number of peers, which bounds an idle node's work.
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
 const INTERVAL_PER_PEER: Duration = Duration::from_millis(100);
+/// Bounds the rate of checks on a live node that keeps closing connections.
+const RECHECK_PAUSE: Duration = Duration::from_millis(20);
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// A connection is closed when nobody has asked for it for this long.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
@@ -90,10 +92,10 @@ async fn measure(kept: Weak<Kept>, peer: Peer, channel: Channel, round_trips: Ro
         };
         round_trips.measure(node, call).await;
         if has_hung_up {
-            sleep(pause).await;
-        } else {
-            let _ = timeout(pause, hang_ups.until_noted(node)).await;
+            // A dead node is polled at the usual rate.
+            sleep(if hang_ups.contains(node) { pause } else { RECHECK_PAUSE }).await;
         }
+        let _ = timeout(pause, hang_ups.until_noted(node)).await;
     }
     round_trips.forget(node);
 }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use klamm_metadata_records::metadata::Cause;
-use klamm_types::NodeId;
+use klamm_types::{NodeId, TopicId, TopicPartition};
 use klamm_wire::metadata_request::MetadataRequestTopic;
-use klamm_wire::{ListGroupsRequest, MetadataRequest};
+use klamm_wire::{FindCoordinatorRequest, ListGroupsRequest, MetadataRequest};
 
 use crate::client::{Client, Front, Reply, no_topics};
 use crate::fake::Fake;
@@ -42,10 +42,10 @@ fn leader(reply: &Reply) -> i32 {
     reply.read::<MetadataRequest<'_>>().topics[0].partitions[0].leader_id
 }
 
-async fn held(front: &Front, request: &impl klamm_wire::Request) -> Client {
+async fn held(front: &Front, request: &impl klamm_wire::Request, version: i16) -> Client {
     let mut client = front.client().await;
     front.fake.with(|state| state.image_awaited = false);
-    client.send(request, 12).await;
+    client.send(request, version).await;
     front.fake.until(|state| state.image_awaited).await;
     client
 }
@@ -60,9 +60,9 @@ fn fail_over(front: &Front, cause: Cause) {
 #[tokio::test]
 async fn only_requests_that_concern_the_suspect_wait_for_the_failover() {
     let front = front(FOREVER).await;
-    let mut asking = held(&front, &metadata_of("t")).await;
-    let mut producer = held(&front, &produce_of("t", 0, batch(b"v"), -1)).await;
-    let mut consumer = held(&front, &fetch_of("t", 0, 0)).await;
+    let mut asking = held(&front, &metadata_of("t"), 12).await;
+    let mut producer = held(&front, &produce_of("t", 0, batch(b"v"), -1), 12).await;
+    let mut consumer = held(&front, &fetch_of("t", 0, 0), 12).await;
     assert!(
         front
             .fake
@@ -79,9 +79,38 @@ async fn only_requests_that_concern_the_suspect_wait_for_the_failover() {
 }
 
 #[tokio::test]
+async fn a_lookup_waits_only_if_the_suspect_is_the_coordinator() {
+    let front = front(FOREVER).await;
+    let [group, transaction] = [0, 1].map(|key_type| FindCoordinatorRequest {
+        key_type,
+        key: "g",
+        ..Default::default()
+    });
+    front.fake.with(|state| {
+        state.world.topic("__consumer_offsets", 3, &[Part::of(&[2, 1])]);
+        state.world.topic("__transaction_state", 4, &[Part::of(&[1, 2])]);
+        state.coordinators.insert("g".to_owned(), SUSPECT);
+    });
+    front.call(&transaction, 3).await;
+    let mut asking = held(&front, &group, 3).await;
+    front.fake.with(|state| {
+        state.coordinators.insert("g".to_owned(), NodeId(1));
+        state.world.elect(
+            TopicPartition {
+                topic: TopicId::from_u128(3),
+                ..partition(0)
+            },
+            1,
+        );
+    });
+    let found = asking.receive(3).await.unwrap();
+    assert_eq!(found.read::<FindCoordinatorRequest<'_>>().node_id, 1);
+}
+
+#[tokio::test]
 async fn a_hold_ends_when_the_suspect_answers_or_at_the_deadline() {
     let patient = front(FOREVER).await;
-    let mut asking = held(&patient, &metadata_of("t")).await;
+    let mut asking = held(&patient, &metadata_of("t"), 12).await;
     patient.fake.hang_ups.clear(SUSPECT);
     assert_eq!(leader(&asking.receive(12).await.unwrap()), 2);
 
