@@ -72,6 +72,6 @@ pub use memory::Memory;
 pub use record::Record;
 pub use reply::Reply;
 pub use serving::{Coordinator, Serving};
-pub use settings::Settings;
+pub use settings::{MigrationPolicy, Settings};
 pub use shard::{At, Event, Shard, TopicsAge};
 pub use topics::Topics;

@@ -5,6 +5,27 @@ use std::time::Duration;
 
 use klamm_metadata::config::StreamsConfig;
 
+/// The directions in which a group with members may change its protocol. An empty group may always change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MigrationPolicy {
+    Bidirectional,
+    /// Only from the classic protocol to KIP-848.
+    Upgrade,
+    Downgrade,
+    /// Classic members cannot even join a KIP-848 group.
+    Disabled,
+}
+
+impl MigrationPolicy {
+    pub(crate) fn allows_upgrade(self) -> bool {
+        matches!(self, Self::Bidirectional | Self::Upgrade)
+    }
+
+    pub(crate) fn allows_downgrade(self) -> bool {
+        matches!(self, Self::Bidirectional | Self::Downgrade)
+    }
+}
+
 /// The broker's settings for groups. The comment of each field names the Kafka setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -30,6 +51,8 @@ pub struct Settings {
     pub consumer_members_max: usize,
     /// `group.consumer.assignment.interval.ms`
     pub consumer_assignment_interval: Duration,
+    /// `group.consumer.migration.policy`
+    pub consumer_migration_policy: MigrationPolicy,
     /// `group.share.session.timeout.ms`
     pub share_session_timeout: Duration,
     /// `group.share.heartbeat.interval.ms`: the longest interval that a member is given.
@@ -79,6 +102,7 @@ impl Default for Settings {
             consumer_resting_interval: Duration::from_secs(1),
             consumer_members_max: i32::MAX as usize,
             consumer_assignment_interval: Duration::ZERO,
+            consumer_migration_policy: MigrationPolicy::Bidirectional,
             share_session_timeout: Duration::from_secs(45),
             share_heartbeat_interval: Duration::from_secs(5),
             share_members_max: 200,

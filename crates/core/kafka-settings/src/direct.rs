@@ -96,6 +96,7 @@ fn node_setting(key: &str, property: &Property, out: &mut Translation) -> Result
             }
             out.set(key, is_allowed.to_string(), name);
         }
+        "group_consumer_migration_policy" => out.set(key, value.to_ascii_lowercase(), name),
         "super_users" => {
             let principals = value.split(';').map(str::trim).filter(|item| !item.is_empty());
             let is_user = |item: &&str| item.strip_prefix("User:").is_some_and(|user| !user.is_empty());

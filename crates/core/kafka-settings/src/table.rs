@@ -77,7 +77,7 @@ pub const TABLE: &[(Class, &str)] = &[
          offsets.topic.num.partitions offsets.topic.replication.factor transaction.max.timeout.ms \
          transaction.state.log.num.partitions transaction.state.log.replication.factor transactional.id.expiration.ms \
          group.min.session.timeout.ms group.max.session.timeout.ms group.max.size group.consumer.assignment.interval.ms \
-         group.consumer.heartbeat.interval.ms group.consumer.max.size group.consumer.session.timeout.ms \
+         group.consumer.heartbeat.interval.ms group.consumer.max.size group.consumer.migration.policy group.consumer.session.timeout.ms \
          group.share.heartbeat.interval.ms group.share.max.share.sessions group.share.max.size group.share.session.timeout.ms \
          group.streams.assignment.interval.ms group.streams.heartbeat.interval.ms group.streams.initial.rebalance.delay.ms \
          group.streams.max.size group.streams.session.timeout.ms"),

@@ -28,6 +28,7 @@ pub use config::{ControllerConfig, Timing};
 pub use controller::{Controller, StartError, VoterChangeError};
 pub use quorum::describe::{DescribeError, MemberDescription, QuorumDescription};
 pub use quorum::levels::Program;
+pub use quorum::progress::BrokerProgress;
 pub use quorum::voters::{VoterAction, VoterChange};
 pub use quorum::{backup, recover};
 pub use raft::snapshot::SnapshotError;

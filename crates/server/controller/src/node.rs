@@ -17,6 +17,7 @@ use crate::config::ControllerConfig;
 use crate::peers::{Peers, Promises};
 use crate::plans::Plans;
 use crate::quorum::claim::Outdated;
+use crate::quorum::progress::Progress;
 use crate::raft::{Feed, LeaderId, Member, Membership, Raft, RaftId, Types, Vote};
 use crate::remote::voter_list::{self, Addresses};
 use crate::shell::Input;
@@ -54,6 +55,7 @@ pub struct Node {
     /// Held while Raft is started, which several calls may attempt at once.
     pub starting: tokio::sync::Mutex<()>,
     pub plans: Plans,
+    pub broker_progress: Mutex<Progress>,
     numbers: AtomicU64,
     /// When each member last had the leader's whole log, in milliseconds since 1970; kept while this node leads.
     caught_up: Mutex<BTreeMap<RaftId, i64>>,
@@ -113,6 +115,7 @@ impl Node {
             starting: tokio::sync::Mutex::default(),
             plans: Plans::default(),
             numbers: AtomicU64::new(1),
+            broker_progress: Mutex::default(),
             caught_up: Mutex::default(),
             seen_end: Mutex::default(),
             started: Instant::now(),

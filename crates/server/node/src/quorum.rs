@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use klamm_broker::backend::{Endpoint, QuorumDescription, QuorumNode, QuorumReplica, RequestError, VoterChange};
-use klamm_controller::{ControllerClient, MemberDescription, QuorumDescription as Described, VoterAction};
+use klamm_controller::{
+    BrokerProgress, ControllerClient, MemberDescription, QuorumDescription as Described, VoterAction,
+};
 use klamm_metadata::Image;
 use klamm_metadata::feature::UNREGISTER_CONTROLLER_LEVEL;
-use klamm_types::{DirectoryId, ErrorCode, Offset};
+use klamm_types::{DirectoryId, ErrorCode, NodeId, Offset, Timestamp};
 
 /// The name that Kafka's tools expect for a controller's listener.
 const LISTENER: &str = "CONTROLLER";
@@ -67,6 +69,13 @@ fn convert(described: &Described) -> QuorumDescription {
         last_fetch: member.last_fetch,
         last_caught_up: member.last_caught_up,
     };
+    let broker = |progress: &BrokerProgress| QuorumReplica {
+        node: NodeId(progress.node_id),
+        directory: DirectoryId::ZERO,
+        log_end_offset: Offset(progress.log_end_offset),
+        last_fetch: Timestamp(progress.last_fetch_timestamp),
+        last_caught_up: Timestamp(progress.last_caught_up_timestamp),
+    };
     let node = |member: &MemberDescription| {
         let (host, port) = member.address.rsplit_once(':').unwrap_or((&member.address, "0"));
         let endpoint = Endpoint {
@@ -94,6 +103,7 @@ fn convert(described: &Described) -> QuorumDescription {
             .filter(|member| !member.is_voter)
             .map(|member| replica(&member))
             .collect(),
+        brokers: described.brokers.iter().map(broker).collect(),
         nodes: members.iter().map(node).collect(),
     }
 }

@@ -15,6 +15,7 @@ use crate::draft::Draft;
 use crate::history::{Happened, Removal};
 use crate::record::ClassicMemberMetadata;
 use crate::reply::{Joined, Left, LeftMember, Reply, Synced};
+use crate::settings::MigrationPolicy;
 
 use super::consumer_protocol::{self, Subscription};
 use super::group::{Group, Timer};
@@ -39,7 +40,11 @@ pub fn classic_join(draft: &mut Draft<'_>, id: CallId, call: &Join) {
 }
 
 fn join(draft: &mut Draft<'_>, call: &Join) -> Result<Joined, (ErrorCode, String)> {
-    let refuse = |error| (error, call.member.clone());
+    // As in Kafka, a refusal does not repeat the member id.
+    let refuse = |error| (error, String::new());
+    if draft.settings.consumer_migration_policy == MigrationPolicy::Disabled {
+        return Err(refuse(ErrorCode::InconsistentGroupProtocol));
+    }
     let (limit, topics) = (draft.settings.consumer_members_max, draft.topics);
     let group = consumer(draft).ok_or_else(|| refuse(ErrorCode::UnknownMemberId))?;
     if group.members.len() >= limit && !group.members.contains_key(&call.member) {
@@ -88,7 +93,7 @@ fn join(draft: &mut Draft<'_>, call: &Join) -> Result<Joined, (ErrorCode, String
         members: Vec::new(),
     };
     // It may have replaced the last member that used the consumer protocol.
-    if migration::only_classic_stay(draft, &BTreeSet::new()) {
+    if migration::should_downgrade(draft, &BTreeSet::new()) {
         let cause = "the last member of the consumer protocol was replaced";
         migration::to_classic(draft, &BTreeSet::new(), (!outcome.is_stable).then_some(cause));
         return Ok(joined);

@@ -203,7 +203,7 @@ fn what_classic_members_are_refused() {
         protocol_type: "connect".to_owned(),
         ..joins("x", &["t"], &[])
     };
-    let expected = turned_away("x", ErrorCode::InconsistentGroupProtocol);
+    let expected = turned_away("", ErrorCode::InconsistentGroupProtocol);
     assert_eq!(join_reply(&mut world, &other_type), expected);
     let other_protocol = Join {
         protocols: vec![("sticky".to_owned(), metadata(&["t"], &[]))],

@@ -105,7 +105,10 @@ fn validate(call: &ConsumerHeartbeat) -> Result<(), Refusal> {
     match &call.server_assignor {
         Some(name) if !assignor::NAMES.contains(&name.as_str()) => Err(Refusal::new(
             ErrorCode::UnsupportedAssignor,
-            format!("unknown assignor {name}; choose one of {}", assignor::NAMES.join(", ")),
+            format!(
+                "ServerAssignor {name} is not supported. Supported assignors: {}.",
+                assignor::NAMES.join(", ")
+            ),
         )),
         _ => Ok(()),
     }

@@ -141,7 +141,7 @@ fn due(group: &Group, now: Moment) -> Vec<(String, Timer)> {
 /// Removes members. If only classic members are left, the group becomes a classic one.
 pub(super) fn remove(draft: &mut Draft<'_>, members: &[String], cause: &str) {
     let leaving: BTreeSet<&str> = members.iter().map(String::as_str).collect();
-    if migration::only_classic_stay(draft, &leaving) {
+    if migration::should_downgrade(draft, &leaving) {
         migration::to_classic(draft, &leaving, Some(cause));
         return;
     }

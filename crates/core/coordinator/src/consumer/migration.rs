@@ -44,6 +44,12 @@ pub(super) fn to_consumer(draft: &mut Draft<'_>, group: &classic::Group) -> Resu
         return Ok(());
     }
     let refuse = |why: &str| Err(Refusal::new(ErrorCode::GroupIdNotFound, why));
+    if !draft.settings.consumer_migration_policy.allows_upgrade() {
+        return refuse(&format!(
+            "Cannot upgrade classic group {name:.249} to consumer group because online upgrade is disabled. \
+             Stop all of its members first, or change group.consumer.migration.policy."
+        ));
+    }
     if !group.uses_consumer_protocol() {
         return refuse("the classic group of this name does not use the consumer protocol");
     }
@@ -147,8 +153,11 @@ fn records(name: &str, generation: i32, members: &BTreeMap<String, Member>) -> V
     records
 }
 
-/// Whether only classic members remain without `leaving`, and they can form a classic group.
-pub(super) fn only_classic_stay(draft: &mut Draft<'_>, leaving: &BTreeSet<&str>) -> bool {
+/// Whether only classic members remain without `leaving`, and they can and may form a classic group.
+pub(super) fn should_downgrade(draft: &mut Draft<'_>, leaving: &BTreeSet<&str>) -> bool {
+    if !draft.settings.consumer_migration_policy.allows_downgrade() {
+        return false;
+    }
     let limit = draft.settings.members_max;
     let Some(group) = consumer(draft) else {
         return false;

@@ -18,7 +18,8 @@ use crate::record::{
     ConsumerMember, ConsumerTargetEpoch, Record, RecordsOf,
 };
 use crate::reply::Reply;
-use crate::testing::{client, joined};
+use crate::settings::{MigrationPolicy, Settings};
+use crate::testing::{Bench, client, joined, topics};
 
 fn classic_member(id: &str, partitions: &[i32]) -> ClassicMember {
     ClassicMember {
@@ -273,4 +274,30 @@ fn an_empty_group_of_the_other_kind_is_removed() {
     );
     world.reload_compacted(&mut Dice::new(1));
     assert_eq!(world.beat(&heartbeat("a", 2)), told("a", 2, 5000, None));
+}
+
+#[test]
+fn the_migration_policy_restricts_each_direction() {
+    for (policy, upgrades, mixes, downgrades) in [
+        (MigrationPolicy::Bidirectional, true, true, true),
+        (MigrationPolicy::Upgrade, true, true, false),
+        (MigrationPolicy::Downgrade, false, true, true),
+        (MigrationPolicy::Disabled, false, false, false),
+    ] {
+        let settings = Settings {
+            consumer_migration_policy: policy,
+            ..Settings::default()
+        };
+        let [mut classic, mut consumer] = [(); 2].map(|()| Bench::new(settings.clone(), topics(&[("t", 1, 4)])));
+        classic.write(classic_group());
+        let error = classic.beat(&join("a", &["t"])).error;
+        assert_eq!(error == ErrorCode::GroupIdNotFound, !upgrades, "{policy:?}");
+        assert_eq!(classic.group().is_some(), upgrades, "{policy:?}");
+
+        consumer.beat(&join("a", &["t"]));
+        let error = join_reply(&mut consumer, &joins("old", &["t"], &[])).error;
+        assert_eq!(error == ErrorCode::InconsistentGroupProtocol, !mixes, "{policy:?}");
+        consumer.beat(&heartbeat("a", -1));
+        assert_eq!(consumer.group().is_none(), downgrades, "{policy:?}");
+    }
 }

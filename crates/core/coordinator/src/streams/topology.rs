@@ -112,9 +112,9 @@ impl Topology {
         let mut ids = BTreeSet::new();
         for subtopology in &self.subtopologies {
             let id = &subtopology.id;
-            if id.is_empty() || id.len() > SUBTOPOLOGY_ID_BYTES_MAX {
+            if id.len() > SUBTOPOLOGY_ID_BYTES_MAX {
                 return Err(format!(
-                    "a subtopology id must have 1 to {SUBTOPOLOGY_ID_BYTES_MAX} bytes"
+                    "a subtopology id may have at most {SUBTOPOLOGY_ID_BYTES_MAX} bytes"
                 ));
             }
             if !ids.insert(id) {

@@ -25,6 +25,8 @@ pub struct QuorumDescription {
     pub high_watermark: Offset,
     pub voters: Vec<QuorumReplica>,
     pub observers: Vec<QuorumReplica>,
+    /// The connected brokers that are not controllers.
+    pub brokers: Vec<QuorumReplica>,
     pub nodes: Vec<QuorumNode>,
 }
 

@@ -44,6 +44,8 @@ pub struct QuorumDescription {
     pub leader_epoch: i64,
     pub high_watermark: i64,
     pub members: Vec<MemberDescription>,
+    /// The connected brokers that are not members.
+    pub brokers: Vec<wire::BrokerProgress>,
 }
 
 /// Why the quorum cannot be described.
@@ -92,7 +94,9 @@ pub async fn own(node: &Node, running: &Running) -> wire::DescribeReply {
     // change is complete.
     let voters = membership.get_joint_config().first();
     let mut members = Vec::new();
+    let mut brokers = node.broker_progress.lock().by_broker();
     for (id, member) in membership.nodes() {
+        brokers.remove(&member.node_id);
         let own = *id == running.raft_id;
         let answered = metrics
             .heartbeat
@@ -120,6 +124,7 @@ pub async fn own(node: &Node, running: &Running) -> wire::DescribeReply {
         leader_epoch: metrics.current_term as i64,
         high_watermark: committed.map_or(0, |id| id.index as i64 + 1),
         members,
+        brokers: brokers.into_values().collect(),
     }
 }
 
@@ -144,5 +149,6 @@ pub fn from_wire(reply: wire::DescribeReply) -> Result<QuorumDescription, Malfor
         leader_epoch: reply.leader_epoch,
         high_watermark: reply.high_watermark,
         members,
+        brokers: reply.brokers,
     })
 }

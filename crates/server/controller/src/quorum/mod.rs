@@ -9,6 +9,7 @@ pub mod handover;
 pub mod levels;
 pub mod maintenance;
 mod majority;
+pub mod progress;
 pub mod recall;
 pub mod recover;
 pub mod timers;

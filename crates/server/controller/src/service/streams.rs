@@ -23,8 +23,10 @@ use tonic::{Status, Streaming};
 
 use super::{check_cluster, controller};
 use crate::node::{Node, Running};
+use crate::quorum::progress::Applied;
 use crate::raft::{Metrics, Next};
 use crate::shell::Input;
+use crate::system::now_millis;
 
 /// How many messages may wait for the broker to read them.
 const QUEUE_MAX: usize = 16;
@@ -64,7 +66,11 @@ pub async fn open_session(
         return Ok(ReceiverStream::new(stream));
     }
     let hello = hello(&open, own)?;
-    tokio::spawn(run(node, requests, hello, replies));
+    tokio::spawn(async move {
+        let session = SessionId(node.number());
+        run(&node, session, requests, hello, replies).await;
+        node.broker_progress.lock().end_session(session);
+    });
     Ok(ReceiverStream::new(stream))
 }
 
@@ -84,12 +90,12 @@ fn hello(open: &SessionOpen, own: Option<ClusterId>) -> Result<Hello, Status> {
 
 /// Reads the stream to its end. The controller ends the session by closing the queue between shell and stream.
 async fn run(
-    node: Arc<Node>,
+    node: &Node,
+    session: SessionId,
     mut requests: Streaming<SessionRequest>,
     hello: Hello,
     replies: mpsc::Sender<Result<SessionMessage, Status>>,
 ) {
-    let session = SessionId(node.number());
     let (out, mut messages) = mpsc::channel::<SessionMessage>(QUEUE_MAX);
     if node
         .inputs
@@ -112,6 +118,8 @@ async fn run(
                     Ok(heartbeat) => heartbeat,
                     Err(how) => break how,
                 };
+                let applied = Applied { broker: applied_index, controller: node.feed.image().applied_index() };
+                node.broker_progress.lock().note_heartbeat(session, hello.broker, applied, now_millis());
                 let ready = ready && report.as_ref().is_none_or(|report| report.blocked_threads == 0);
                 let (heartbeat, report) = (Heartbeat { applied_index, ready }, report.map(Box::new));
                 if node.inputs.send(Input::SessionHeartbeat { session, heartbeat, report }).await.is_err() {

@@ -40,7 +40,13 @@ pub(crate) async fn describe(client: &Client, request: &Request) -> Answer {
         return request.answer(&unknown(&asked));
     }
     match client.quorum().describe_quorum().await {
-        Ok(quorum) => request.answer(&described(&quorum, request.version)),
+        Ok(mut quorum) => {
+            // For Klamm's client and commands, an observer is a controller that could become a voter.
+            if !client.peer_state.is_klamm() {
+                quorum.observers.append(&mut quorum.brokers);
+            }
+            request.answer(&described(&quorum, request.version))
+        }
         Err(error) => request.answer(&DescribeQuorumResponse {
             error_code: error.code.code(),
             error_message: Some(&error.message),

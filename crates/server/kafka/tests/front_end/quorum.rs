@@ -49,6 +49,7 @@ fn quorum() -> QuorumDescription {
         high_watermark: Offset(100),
         voters: vec![replica(1, 101)],
         observers: vec![replica(2, 99)],
+        brokers: vec![replica(3, 98)],
         nodes: vec![QuorumNode {
             node: NodeId(1),
             listeners: vec![listener],
@@ -93,7 +94,7 @@ async fn the_quorum_is_one_topic_with_one_partition() {
                     leader_epoch: 7,
                     high_watermark: 100,
                     current_voters: vec![replica(1, 101)],
-                    observers: vec![replica(2, 99)],
+                    observers: vec![replica(2, 99), replica(3, 98)],
                 }],
             }],
             nodes: if version >= 2 {
@@ -107,6 +108,14 @@ async fn the_quorum_is_one_topic_with_one_partition() {
         };
         assert_eq!(reply.read::<DescribeQuorumRequest<'_>>(), expected, "version {version}");
     }
+    let mut own = crate::prompts::connect(&front, "klamm 0.1.4").await;
+    let reply = own.call(&asked(&[("__cluster_metadata", &[0])]), 2).await;
+    assert_eq!(
+        reply.read::<DescribeQuorumRequest<'_>>().topics[0].partitions[0]
+            .observers
+            .len(),
+        1
+    );
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ use klamm_broker::access::AccessMode;
 use klamm_broker::api::PromptedClients;
 use klamm_broker::grpc::GrpcTls;
 use klamm_bucket::{Credentials, Encryption, Url};
+use klamm_coordinator::MigrationPolicy;
 use klamm_security::sasl::Mechanism;
 use klamm_security::sasl::scram::HashFunction;
 use klamm_security::tls::ClientAuth;
@@ -437,6 +438,9 @@ settings! {
     group_consumer_max_size: usize = i32::MAX as usize, "members", "1 or more", |&count| count > 0;
     /// The minimum time between two assignments of a KIP-848 group. With 0, every change is assigned immediately.
     group_consumer_assignment_interval_ms: u64 = 0, "ms", "0 to 15000", |&ms| ms <= 15_000;
+    /// The directions in which a group with members may switch protocols. An upgrade is from classic to KIP-848.
+    group_consumer_migration_policy: MigrationPolicy = MigrationPolicy::Bidirectional, "",
+        "bidirectional, upgrade, downgrade or disabled", |_| true;
     /// How long a share group keeps a member that sends no heartbeats.
     group_share_session_timeout_ms: u64 = 45_000, "ms", "1 to 2147483647", |&ms| (1..=2_147_483_647).contains(&ms);
     /// The longest heartbeat interval in a share group.

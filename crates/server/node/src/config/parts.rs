@@ -127,6 +127,7 @@ impl NodeConfig {
                 consumer_resting_interval: milliseconds(self.group_consumer_resting_interval_ms),
                 consumer_members_max: self.group_consumer_max_size,
                 consumer_assignment_interval: milliseconds(self.group_consumer_assignment_interval_ms),
+                consumer_migration_policy: self.group_consumer_migration_policy,
                 share_session_timeout: milliseconds(self.group_share_session_timeout_ms),
                 share_heartbeat_interval: milliseconds(self.group_share_heartbeat_interval_ms),
                 share_members_max: self.group_share_max_size,

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use klamm_broker::api::PromptedClients;
+use klamm_coordinator::MigrationPolicy;
 use klamm_security::Secret;
 
 pub(super) const SECRET: &str = "secret";
@@ -64,6 +65,9 @@ macro_rules! words {
 pub(super) use words;
 
 words!(PromptedClients, "text": None = "none", Tested = "tested", All = "all");
+
+words!(MigrationPolicy, "text":
+    Bidirectional = "bidirectional", Upgrade = "upgrade", Downgrade = "downgrade", Disabled = "disabled");
 
 /// Such as `expected off, report or on`.
 pub(super) fn expected_one_of(words: &[&str]) -> String {
