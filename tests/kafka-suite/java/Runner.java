@@ -11,6 +11,7 @@ import java.util.stream.Stream;
 import kafka.server.GroupCoordinatorBaseRequestTest;
 import kafka.server.QuorumTestHarness;
 import org.apache.kafka.common.test.Node;
+import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Nested;
 import org.junit.platform.commons.annotation.Testable;
@@ -84,7 +85,8 @@ public class Runner implements TestExecutionListener {
             return;
         }
         var hasClusterPerTest = QuorumTestHarness.class.isAssignableFrom(type)
-            || AnnotationSupport.findAnnotatedMethods(type, BeforeAll.class, HierarchyTraversalMode.TOP_DOWN).isEmpty();
+            || Stream.of(BeforeAll.class, AfterAll.class)
+                .allMatch(hook -> AnnotationSupport.findAnnotatedMethods(type, hook, HierarchyTraversalMode.TOP_DOWN).isEmpty());
         var names = tests(type).stream().map(test -> name + "#" + test.getName()).distinct().sorted();
         REPORT.println(names.collect(Collectors.joining(hasClusterPerTest ? "\n" : "\t")));
     }
