@@ -9,7 +9,7 @@ from typing import Any
 
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from harness import Cluster
-from running import JARS, PATIENCE, wait
+from running import JARS, OLDER_KAFKA, PATIENCE, wait
 from share_workers import Process, jvm, start
 
 HERE = Path(__file__).resolve().parent
@@ -19,7 +19,8 @@ SESSION_TIMEOUT_MS = 10_000
 def streams_home(version: str) -> Path:
     """Downloads a release of Kafka Streams with its tests."""
     home = Path(f"{JARS}-streams-{version}")
-    if not (home / f"lib/kafka-clients-{version}-test.jar").exists():
+    fixtures = "test" if version == OLDER_KAFKA else "test-fixtures"
+    if not (home / f"lib/kafka-clients-{version}-{fixtures}.jar").exists():
         maven = [
             "mvn",
             "--quiet",
@@ -27,6 +28,7 @@ def streams_home(version: str) -> Path:
             "--file",
             str(HERE / "streams/pom.xml"),
             f"-Dkafka.version={version}",
+            f"-Dfixtures={fixtures}",
         ]
         subprocess.run([*maven, "dependency:copy-dependencies", f"-DoutputDirectory={home}/lib"], check=True, stdout=2)
     shutil.copy(JARS / "log4j2.properties", home)

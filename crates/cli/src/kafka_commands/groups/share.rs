@@ -179,7 +179,7 @@ async fn delete(admin: &Admin, groups: BTreeSet<&str>, listed: &[GroupListing]) 
     for group in groups {
         let outcome = match listed.iter().find(|listing| listing.group_id == group) {
             None => Err(format!(
-                "java.lang.IllegalArgumentException: Group '{group}' is not a share group."
+                "org.apache.kafka.common.errors.GroupIdNotFoundException: Group '{group}' is not a share group."
             )),
             Some(listing) if listing.state != GroupState::Empty => Err(format!(
                 "org.apache.kafka.common.errors.GroupNotEmptyException: Share group '{group}' is not EMPTY."

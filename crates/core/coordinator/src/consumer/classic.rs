@@ -53,11 +53,6 @@ fn join(draft: &mut Draft<'_>, call: &Join) -> Result<Joined, (ErrorCode, String
     if !group.supports(call) {
         return Err(refuse(ErrorCode::InconsistentGroupProtocol));
     }
-    // The subscription is read from the member's first protocol.
-    let subscription = call.protocols.first();
-    let subscription = subscription
-        .and_then(|(_, metadata)| consumer_protocol::subscription(metadata, topics))
-        .ok_or_else(|| refuse(ErrorCode::InconsistentGroupProtocol))?;
     let is_new = call.member.is_empty();
     let member_id = if is_new {
         Uuid::from_u128(draft.at.draw).to_string()
@@ -67,6 +62,11 @@ fn join(draft: &mut Draft<'_>, call: &Join) -> Result<Joined, (ErrorCode, String
     if is_new && call.instance.is_none() && call.member_id_rule == MemberIdRule::Required {
         return Err((ErrorCode::MemberIdRequired, member_id));
     }
+    // The subscription is read from the member's first protocol.
+    let subscription = call.protocols.first();
+    let subscription = subscription
+        .and_then(|(_, metadata)| consumer_protocol::subscription(metadata, topics))
+        .ok_or_else(|| refuse(ErrorCode::InconsistentGroupProtocol))?;
     let before = find(draft, call, &member_id).map_err(refuse)?;
     let mut after = before.clone().unwrap_or_default();
     update(&mut after, call, &subscription);

@@ -101,7 +101,7 @@ fn invalid_topologies_are_refused() {
             changed(&|parts| parts[1].id = "0".to_owned()),
             "two subtopologies have the id 0",
         ),
-        (changed(&|parts| parts[1].id = "1".repeat(65)), "1 to 64 bytes"),
+        (changed(&|parts| parts[1].id = "1".repeat(65)), "at most 64 bytes"),
         (
             changed(&|parts| parts[0].copartition_groups[0].source_topics = vec![1]),
             "out of range",
