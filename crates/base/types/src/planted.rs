@@ -141,6 +141,10 @@ bugs! {
     TrustAcceptedMarker "trust-accepted-marker";
     /// Replication: a producer that was fenced may go on.
     AcceptZombie "accept-zombie";
+    /// Transactions: a producer may skip a refused sequence although it has committed that transaction.
+    ForgiveGapAfterCommit "forgive-gap-after-commit";
+    /// Transactions: a producer may skip a refused sequence although it has begun to reuse that sequence.
+    ForgiveGapAfterReuse "forgive-gap-after-reuse";
     /// Mirroring: the source's producers stay in the producer table after a promotion.
     KeepSourceProducers "keep-source-producers";
     /// Mirroring: copied batches keep the source's leader epochs.

@@ -85,6 +85,14 @@ impl Order {
         }
     }
 
+    /// The one exception: a producer has aborted a transaction whose last batch was refused, and does not reuse that
+    /// batch's only sequence. The call has no effect unless that sequence is due.
+    pub fn skip_refused(&mut self, producer: ProducerId, epoch: ProducerEpoch, sequence: i32) {
+        if let Some(due) = self.due.get_mut(&producer).filter(|due| **due == (epoch, sequence)) {
+            due.1 += 1;
+        }
+    }
+
     /// A batch is committed for the first time at this offset.
     ///
     /// # Errors

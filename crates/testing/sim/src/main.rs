@@ -58,6 +58,9 @@ struct Arguments {
     /// Turn key order on or off for all share groups. By default, two in five have key order.
     #[arg(long, value_enum)]
     key_order: Option<Switch>,
+    /// Whether schema validation refuses batches in transactions.
+    #[arg(long, value_enum)]
+    refusals: Option<Switch>,
     /// With --seeds: skip the seeds without a streams group.
     #[arg(long)]
     only_streams_groups: bool,
@@ -142,6 +145,7 @@ impl Arguments {
             sharing: self.sharing,
             backoff: self.backoff,
             key_order: self.key_order,
+            refusals: self.refusals,
             streams: self.streams,
             retention: self.retention,
             eager_compaction: self.eager_compaction,
@@ -180,6 +184,7 @@ impl Arguments {
             ("sharing", self.sharing),
             ("backoff", self.backoff),
             ("key-order", self.key_order),
+            ("refusals", self.refusals),
             ("streams", self.streams),
             ("retention", self.retention),
             ("eager-compaction", self.eager_compaction),

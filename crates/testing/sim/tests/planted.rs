@@ -190,6 +190,7 @@ fn hunt(bug: Bug) -> Caught {
         threads: only_for(&[Bug::IgnoreFormerJournals]),
         corruption: only_for(&[Bug::TakeAbsenceForDeletion, Bug::TrustAbortIndex]),
         old_copies: only_for(&[Bug::TrustOldSnapshot]),
+        refusals: only_for(&[Bug::ForgiveGapAfterCommit, Bug::ForgiveGapAfterReuse]),
         passing_faults: Some(Switch::Off),
         demotions: Some(Switch::Off),
         ..Options::default()

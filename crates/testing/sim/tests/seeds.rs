@@ -19,7 +19,7 @@ fn plain() -> Options {
 
 #[test]
 fn a_set_of_seeds_is_clean_and_stormy() {
-    let outcomes = outcomes((0..40).chain([62, 69]), Options::default());
+    let outcomes = outcomes((0..40).chain([41, 62, 69]), Options::default());
     for outcome in &outcomes {
         let seed = outcome.plan.seed;
         assert_eq!(outcome.violation, None, "seed {seed}");

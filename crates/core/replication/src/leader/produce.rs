@@ -17,6 +17,9 @@ use crate::tier::Tier;
 
 impl Leader {
     pub fn on_produce(&mut self, ctx: &mut Context<'_>, produce: Produce) {
+        if matches!(produce.origin, Origin::Transaction(_)) {
+            self.invalid.arrived(produce.batch.header());
+        }
         if let Some(code) = self.view.access.refusal() {
             self.refuse(ctx, &produce, code);
         } else if let Some(produce) = self.hold_unverified(ctx, produce) {
@@ -166,7 +169,7 @@ impl Leader {
         let now = (ctx.now.moment, ctx.now.wall);
         if batch.header().has_producer_id() {
             ctx.refused.forget(batch.header().producer_id);
-            self.invalid.appended(batch.header());
+            self.invalid.appended(&batch);
         }
         ctx.log.append(vec![batch], now, ctx.effects);
         if produce.origin.coordinator_epoch().is_some() {

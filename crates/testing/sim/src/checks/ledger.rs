@@ -10,7 +10,7 @@
 //! * If the loss reaches into a mirror's records, that partition is no longer compared with its source, and its
 //!   transactions are not checked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use klamm_invariants::{
@@ -58,6 +58,8 @@ pub struct Ledger {
     places: OneBatchPerPlace,
     once: NoDuplicate,
     order: Order,
+    /// The refused sequences that producers skip after an abort.
+    pub skipped_sequences: BTreeSet<(ProducerId, ProducerEpoch, i32)>,
     pub acknowledged: u64,
     /// The number of copies that the committed records must have: the lowest minimum ISR since the last commit.
     pub copies_min: usize,
@@ -118,6 +120,7 @@ impl Ledger {
             log: LogMatching::starting_at(start),
             places: old.places,
             order: Order::after_loss(),
+            skipped_sequences: old.skipped_sequences,
             acknowledged: old.acknowledged,
             removals: old.removals,
             records: old.records.map(|records| records.restarted(end)),
@@ -265,6 +268,12 @@ impl Ledger {
             last: header.last_sequence().0,
         };
         self.once.committed(stamp, batch.base_offset())?;
+        if self
+            .skipped_sequences
+            .contains(&(stamp.producer, stamp.epoch, stamp.first - 1))
+        {
+            self.order.skip_refused(stamp.producer, stamp.epoch, stamp.first - 1);
+        }
         self.order.committed(stamp, batch.base_offset())
     }
 

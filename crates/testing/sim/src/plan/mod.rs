@@ -30,6 +30,8 @@ pub struct Options {
     pub backoff: Option<Switch>,
     /// The same for the share group's key order.
     pub key_order: Option<Switch>,
+    /// The same for batches that schema validation refuses.
+    pub refusals: Option<Switch>,
     /// The same for the streams group.
     pub streams: Option<Switch>,
     /// The same for retention.
@@ -66,6 +68,7 @@ impl Default for Options {
             sharing: None,
             backoff: None,
             key_order: None,
+            refusals: None,
             streams: None,
             retention: None,
             eager_compaction: None,

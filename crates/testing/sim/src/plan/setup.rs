@@ -63,6 +63,8 @@ pub struct Setup {
     pub backoff: bool,
     /// The share group delivers each key in order, and most records have keys.
     pub key_order: bool,
+    /// Schema validation refuses a batch in some transactions.
+    pub refusals: bool,
     /// The first group is a streams group.
     pub streams: bool,
     /// The limits of all topics except `__consumer_offsets`.
@@ -102,6 +104,7 @@ impl Setup {
         let mut setup = Setup::draw_cluster(seed, options);
         setup.backoff = setup.sharing && is_on(options.backoff, seed ^ 0xbac0_0000, 400);
         setup.key_order = setup.sharing && is_on(options.key_order, seed ^ 0x04de_0000, 400);
+        setup.refusals = is_on(options.refusals, seed ^ 0x4ef5_0000, 250);
         setup.streams = is_on(options.streams, seed ^ 0x573d_0000, 125);
         setup.groups = setup.groups.max(usize::from(setup.streams || setup.sharing));
         if is_on(options.tiering, seed ^ 0x71e9_0000, 167) {
@@ -170,6 +173,7 @@ impl Setup {
             sharing: is_on(options.sharing, seed ^ 0x5a18_0000, 200),
             backoff: false,
             key_order: false,
+            refusals: false,
             streams: false,
             careless: !mirroring && is_on(options.careless, seed ^ 0xca7e_0000, 167),
             retention: draw_retention(seed, options.retention),
@@ -313,6 +317,7 @@ impl Setup {
             ("sharing", u8::from(self.sharing).to_string()),
             ("backoff", u8::from(self.backoff).to_string()),
             ("key-order", u8::from(self.key_order).to_string()),
+            ("refusals", u8::from(self.refusals).to_string()),
             ("streams", u8::from(self.streams).to_string()),
             ("retention-ms", limit(self.retention.ms)),
             ("retention-bytes", limit(self.retention.bytes)),
@@ -360,6 +365,7 @@ impl Setup {
             "sharing" => self.sharing = number()? > 0,
             "backoff" => self.backoff = number()? > 0,
             "key-order" => self.key_order = number()? > 0,
+            "refusals" => self.refusals = number()? > 0,
             "streams" => self.streams = number()? > 0,
             "retention-ms" => self.retention.ms = limit()?,
             "retention-bytes" => self.retention.bytes = limit()?,

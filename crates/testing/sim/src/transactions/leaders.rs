@@ -28,11 +28,12 @@ impl World {
             producer,
             attempt,
             batch,
+            refusal,
             transaction_version,
         } = written;
         let request = here.own.new_request(Asked::InTransaction { producer, attempt });
         let origin = Origin::Transaction(transaction_version_of(transaction_version));
-        self.feed_transactional(here, request, batch, origin);
+        self.feed_transactional(here, request, batch, origin, refusal);
     }
 
     pub fn write_marker(&mut self, here: &mut Here<'_>, marked: Marked) {
@@ -46,7 +47,7 @@ impl World {
             transaction_version: transaction_version_of(transaction_version),
             leader_epoch: None,
         };
-        self.feed_transactional(here, request, batch, origin);
+        self.feed_transactional(here, request, batch, origin, None);
     }
 
     fn feed_transactional(
@@ -55,6 +56,7 @@ impl World {
         request: RequestId,
         batch: klamm_record::Batch,
         origin: Origin,
+        refusal: Option<ErrorCode>,
     ) {
         let produce = Produce {
             request,
@@ -63,7 +65,7 @@ impl World {
             timeout: Duration::from_micros(self.rng.between(20 * MS, 80 * MS)),
             origin,
             disk_full: self.brokers[here.broker].is_full,
-            refusal: None,
+            refusal,
         };
         self.feed(here, Event::Produce(Box::new(produce)));
     }

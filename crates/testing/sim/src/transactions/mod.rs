@@ -83,6 +83,8 @@ pub struct Written {
     pub producer: usize,
     pub attempt: u64,
     pub batch: Batch,
+    /// The verdict of schema validation.
+    pub refusal: Option<ErrorCode>,
     pub transaction_version: TransactionVersion,
 }
 

@@ -2,6 +2,10 @@
 //!
 //! A transaction writes to several partitions and ends with a commit or an abort. From time to time another process
 //! begins with the same transactional id. The former one is dead, or goes on until it hears that it is fenced.
+//!
+//! With `refusals`, some transactions end with an invalid batch. The producer then aborts or commits as planned, and
+//! either skips that sequence, as librdkafka does, or reuses it. Other batches find the registry unavailable once, and the
+//! next batch is already on its way.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,7 +19,7 @@ use klamm_types::{ErrorCode, Offset, Sequence, Timestamp};
 use super::{Answer, AtTransactions, Caller, TIMEOUT, Written, hears, offsets};
 use crate::clients::draw_key;
 use crate::metadata::{OFFSETS_TOPIC, TOPIC};
-use crate::plan::MS;
+use crate::plan::{MS, Time};
 use crate::shares::draw_queue_key;
 use crate::world::{AtProcess, AtReplica, CallAsked, GroupCaller, SimEvent, World};
 
@@ -32,6 +36,7 @@ enum Step {
     Write {
         partition: usize,
         batch: Batch,
+        refusal: Option<ErrorCode>,
     },
     /// To the coordinator of the group whose offsets the transaction contains.
     Offsets(klamm_coordinator::Call),
@@ -59,6 +64,8 @@ pub struct TransactionalProducer {
     steps: VecDeque<Step>,
     /// The request whose answer counts.
     attempt: u64,
+    /// The broker that got the latest batch.
+    broker: usize,
     /// The least offset that the open request must find.
     due: Offset,
 }
@@ -82,6 +89,7 @@ impl TransactionalProducer {
             transaction: 0,
             steps: VecDeque::new(),
             attempt: 0,
+            broker: 0,
             due: Offset(0),
         };
         producer.begin_anew();
@@ -205,13 +213,24 @@ impl World {
             let batch = self.transactions.producers[producer].batch(partition, now, record)?;
             self.transactions.observer.sends(partition, &batch, transaction);
             *due.entry(partition as i32).or_default() += 1;
-            writes.push(Step::Write { partition, batch });
+            let refusal = (self.plan.setup.refusals && self.rng.per_mille(300)).then_some(ErrorCode::NotEnoughReplicas);
+            writes.push(Step::Write {
+                partition,
+                batch,
+                refusal,
+            });
         }
         let (outcome, wanted) = if self.rng.per_mille(700) {
             (Outcome::Commit, Ending::Committed)
         } else {
             (Outcome::Abort, Ending::Aborted)
         };
+        if let Some(&Step::Write { partition, .. }) = writes.last()
+            && self.plan.setup.refusals
+            && self.rng.per_mille(500)
+        {
+            writes.push(self.invalid_write(producer, partition, now, outcome)?);
+        }
         let own = &mut self.transactions.producers[producer];
         own.transaction = transaction;
         if own.transaction_version == TransactionVersion::V1 {
@@ -237,12 +256,79 @@ impl World {
         Ok(())
     }
 
+    fn invalid_write(
+        &mut self,
+        producer: usize,
+        partition: usize,
+        now: Timestamp,
+        outcome: Outcome,
+    ) -> Result<Step, BuildError> {
+        let own = &mut self.transactions.producers[producer];
+        let batch = own.batch(partition, now, (None, None))?;
+        let sequence = batch.header().base_sequence.0;
+        if self.rng.per_mille(600) {
+            own.sequences.insert(partition, sequence);
+        } else if outcome == Outcome::Abort {
+            self.ledgers[partition]
+                .skipped_sequences
+                .insert((own.me.id, own.me.epoch, sequence));
+        }
+        Ok(Step::Write {
+            partition,
+            batch,
+            refusal: Some(ErrorCode::InvalidRecord),
+        })
+    }
+
+    /// Sends a step to the producer's broker, if the step is a write.
+    fn send_transactional_write(&mut self, producer: usize, attempt: u64, step: Step, at: Time) {
+        let Step::Write {
+            partition,
+            batch,
+            refusal,
+        } = step
+        else {
+            return;
+        };
+        let own = &self.transactions.producers[producer];
+        let written = Written {
+            producer,
+            attempt,
+            batch,
+            refusal,
+            transaction_version: own.transaction_version,
+        };
+        let broker = own.broker;
+        let life = self.brokers[broker].life;
+        let what = AtProcess::Replica(partition, AtReplica::Written(Box::new(written)));
+        self.at(at, SimEvent::Process { broker, life, what });
+    }
+
+    /// Lets the partition's next batch arrive before the retry of a refused one. Its answer is ignored.
+    fn overtake(&mut self, producer: usize) {
+        let mut steps = self.transactions.producers[producer].steps.iter_mut();
+        let Some(Step::Write {
+            partition: refused,
+            refusal,
+            ..
+        }) = steps.next()
+        else {
+            return;
+        };
+        if refusal.take_if(|code| code.is_retriable()).is_some()
+            && let Some(next) = steps.find(|step| matches!(step, Step::Write { partition, .. } if partition == refused))
+        {
+            let next = next.clone();
+            self.attempts += 1;
+            self.send_transactional_write(producer, self.attempts, next, self.now + 1);
+        }
+    }
+
     fn send_step(&mut self, producer: usize) {
         self.attempts += 1;
         let attempt = self.attempts;
         let own = &mut self.transactions.producers[producer];
         own.attempt = attempt;
-        let transaction_version = own.transaction_version;
         let Some(step) = own.steps.front().cloned().filter(|_| own.life != Life::Over) else {
             return;
         };
@@ -268,17 +354,9 @@ impl World {
                 let caller = Caller::Producer { producer, attempt };
                 self.at(at, SimEvent::Transactions(AtTransactions::Called { caller, call }));
             }
-            Step::Write { partition, batch } => {
-                let written = Written {
-                    producer,
-                    attempt,
-                    batch,
-                    transaction_version,
-                };
-                let broker = self.guess_target(partition);
-                let life = self.brokers[broker].life;
-                let what = AtProcess::Replica(partition, AtReplica::Written(Box::new(written)));
-                self.at(at, SimEvent::Process { broker, life, what });
+            Step::Write { partition, .. } => {
+                self.transactions.producers[producer].broker = self.guess_target(partition);
+                self.send_transactional_write(producer, attempt, step, at);
             }
             Step::Offsets(call) => {
                 let partition = self.controller.offsets_partition();
@@ -304,7 +382,16 @@ impl World {
             Answer::Coordinator(_) => ErrorCode::UnknownServerError,
             Answer::Group(answer) => offsets::error_in(answer),
         };
-        if !error.is_error() {
+        let is_invalid = matches!(
+            own.steps.front(),
+            Some(Step::Write {
+                refusal: Some(ErrorCode::InvalidRecord),
+                ..
+            })
+        );
+        if error == ErrorCode::NotEnoughReplicas {
+            self.overtake(producer);
+        } else if !error.is_error() || (is_invalid && error == ErrorCode::InvalidRecord) {
             own.steps.pop_front();
             self.step_done(producer, answer);
         } else if !error.is_retriable() {

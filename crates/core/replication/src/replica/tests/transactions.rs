@@ -298,7 +298,15 @@ fn an_empty_log_adopts_the_open_transactions_of_the_leader() {
 
 #[test]
 fn the_next_transaction_may_reuse_or_skip_the_sequences_of_invalid_batches() {
-    for (next, is_accepted) in [(1, true), (2, false), (3, true), (4, false)] {
+    use TxnResult::{Abort, Commit};
+    for (result, next, is_accepted) in [
+        (Abort, 1, true),
+        (Abort, 2, false),
+        (Abort, 3, true),
+        (Abort, 4, false),
+        (Commit, 1, true),
+        (Commit, 3, false),
+    ] {
         let mut stage = Stage::with_followers();
         stage.produce_from(FIRST, 1, in_transaction(0, 0));
         stage.verified(1, Ok(()));
@@ -315,12 +323,14 @@ fn the_next_transaction_may_reuse_or_skip_the_sequences_of_invalid_batches() {
             stage.produce_from(FIRST, 3, in_transaction(0, 2)),
             [failed(3, ErrorCode::InvalidRecord, -1, 0)]
         );
-        stage.end_transaction(4, marker(0, TxnResult::Abort, 4));
+        stage.end_transaction(4, marker(0, result, 4));
         let gap = |request| [failed(request, ErrorCode::OutOfOrderSequenceNumber, -1, 0)];
         let effects = stage.produce_from(FIRST, 5, in_transaction(0, next));
         assert_eq!(effects, if is_accepted { [question(2, 5)] } else { gap(5) });
         if next == 1 {
             assert_eq!(appends(&stage.verified(2, Ok(()))), [1]);
+        }
+        if next < 3 {
             assert_eq!(stage.produce_from(FIRST, 6, in_transaction(0, 3)), gap(6));
         }
     }
