@@ -177,7 +177,7 @@ step limits 10 needs=venv,binaries reads="$python",tests/limits
 run_limits() { tests/limits/run "$tested/klamm"; }
 
 step validation 12 needs=venv,binaries reads="$python",tests/validation
-run_validation() { tests/validation/run "$tested/klamm" ${quick:+--quick}; }
+run_validation() { tests/validation/run "$tested/klamm" ${quick:+--quick} -k 'not real_shipper'; }
 
 step commands 18 needs=venv,binaries reads="$python",tests/kafka-commands
 run_commands() { tests/kafka-commands/run "$tested/klamm"; }
@@ -206,6 +206,9 @@ run_java() { tests/clients/run "$tested/klamm" java java-4.3.1; }
 
 step franz-go - needs=venv,openssl,go,binaries reads="$python" by=prove
 run_franz-go() { tests/clients/run "$tested/klamm" franz-go; }
+
+step shippers - needs=venv,syslog-ng,binaries reads="$python",tests/validation,docs/guide/http.md by=prove
+run_shippers() { tests/validation/run "$tested/klamm" -s -k real_shipper; }
 
 step silent-host - needs=venv,java,go,kcat,binaries reads="$python",scripts/kafka-peer by=prove
 run_silent-host() { tests/clients/run "$tested/klamm" silent-host; }

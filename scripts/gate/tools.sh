@@ -56,6 +56,7 @@ packages_of() { # TOOL
   java) packages="apt-get default-jdk-headless maven" ;;
   npm) packages="apt-get nodejs npm" ;;
   promtool) packages="apt-get prometheus" ;;
+  syslog-ng) packages="apt-get syslog-ng-core syslog-ng-mod-http" ;;
   python | venv) packages="apt-get python3 python3-venv" ;;
   clippy | rustfmt) packages="rustup $1" ;;
   helm) packages="micromamba kubernetes-helm" ;;

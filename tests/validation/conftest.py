@@ -18,6 +18,13 @@ def shared() -> Iterator[Cluster]:
 
 
 @pytest.fixture
+def impatient() -> Iterator[Cluster]:
+    """A cluster for one test, in which HTTP requests time out early."""
+    with Cluster(os.environ["KLAMM"], http_produce_timeout_ms=5000) as cluster:
+        yield cluster
+
+
+@pytest.fixture
 def rng() -> random.Random:
     seed = int(os.environ.get("SEED") or random.randrange(1 << 32))
     print(f"SEED={seed}")

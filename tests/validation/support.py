@@ -108,11 +108,11 @@ class Writer:
         return str(error.name()) if error else None
 
 
-def post(node: Node, path: str, body: object, kind: str = "", **headers: str) -> tuple[int, Any]:
+def post(node: Node, path: str, body: object, kind: str = "", method: str = "POST", **headers: str) -> tuple[int, Any]:
     """`kind` is a format of v2. A body of bytes is sent as it is."""
-    headers["Content-Type"] = f"application/vnd.kafka.{kind}.v2+json" if kind else "application/json"
+    headers.setdefault("Content-Type", f"application/vnd.kafka.{kind}.v2+json" if kind else "application/json")
     with closing(http.client.HTTPConnection(*node.http, timeout=TIMEOUT)) as connection:
-        connection.request("POST", path, body if isinstance(body, bytes) else json.dumps(body).encode(), headers)
+        connection.request(method, path, body if isinstance(body, bytes) else json.dumps(body).encode(), headers)
         response = connection.getresponse()
         return response.status, json.load(response)
 

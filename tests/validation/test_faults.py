@@ -40,7 +40,8 @@ KILLS = 6
 ROUND = 40
 
 
-def test_an_outage_of_the_registry_refuses_nothing_for_good(cluster):
+def test_an_outage_of_the_registry_refuses_nothing_for_good(impatient):
+    cluster = impatient
     topic, plain = new_topic(cluster, PAYLOADS), new_topic(cluster)
     reporting = new_topic(cluster, IDS | {"klamm.schema.validation.mode": "report"})
     host = cluster.add()
@@ -130,7 +131,7 @@ def http(cluster, topic, _, stop):
     for start in itertools.takewhile(lambda _: not stop.is_set(), itertools.count(0, ROUND)):
         numbers = range(start, start + ROUND)
         sent = [framed(schema_id, avro(ORDER, {"id": number}) + b"!" * is_invalid(number)) for number in numbers]
-        outcomes = post(node, f"/topics/{topic}", records(map(b64, sent)))[1]["offsets"]
+        outcomes = post(node, f"/topics/{topic}", records(map(b64, sent)), "binary")[1]["offsets"]
         yield [number for number, outcome in zip(numbers, outcomes, strict=True) if not outcome["error"]]
 
 
@@ -171,3 +172,23 @@ def test_valid_records_are_stored_once_and_in_order_while_leaders_die(cluster, c
     assert [record.value[5:] for record in cluster.read(topic, count=len(expected))] == expected
     assert not any(record.value.endswith(b"!") for record in cluster.read(topic, uncommitted=True))
     print(f"{len(rounds)} rounds, {len(expected)} records")
+
+
+@pytest.mark.parametrize(
+    ("client", "expected"),
+    [
+        ("kafka-python-3.0.12", {"continues": False, "commits": False, "recovers": True}),
+        ("aiokafka", {"continues": False, "commits": True, "recovers": True}),
+        ("franz-go", {"continues": True, "commits": True, "recovers": True}),
+    ],
+)
+def test_other_clients_react_to_a_refusal_as_the_manual_says(shared, client, expected):
+    if client != "franz-go":
+        environment = subprocess.check_output([HERE / "../clients/environment", client], text=True).strip()
+        command = [f"{environment}/bin/python", HERE / "refused.py", client]
+    elif shutil.which("go"):
+        command = ["go", "run", "-C", HERE / "../clients/franz-go", "./refused"]
+    else:
+        pytest.skip("needs Go")
+    command += [shared.bootstrap.split(",")[0], new_topic(shared, IDS)]
+    assert json.loads(subprocess.check_output(command)) == expected

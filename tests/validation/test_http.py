@@ -1,9 +1,14 @@
 """The REST Proxy routes."""
 
+import asyncio
+import gzip
 import json
 import os
+import ssl
+import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 
 import pytest
 from confluent_kafka.schema_registry.avro import AvroDeserializer
@@ -11,7 +16,7 @@ from confluent_kafka.schema_registry.json_schema import JSONDeserializer
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer
 from confluent_kafka.serialization import SerializationContext
 from google.protobuf.duration_pb2 import Duration
-from harness import Cluster, package, until
+from harness import TIMEOUT, Cluster, Server, free_ports, package, single_node, until
 from support import (
     IDS,
     ORDER,
@@ -102,6 +107,11 @@ def test_a_bad_request_names_its_cause_and_writes_nothing(shared):
         ("/topics/__consumer_offsets", records([1]), "json", 40301, "internal"),
         (path, records([1]), "xml", 415, "Content-Type"),
         (path, b'{"records":[{"value":1}', "json", 400, "EOF"),
+        (path, records(["test"]), "", 415, "Content-Type"),
+        (path, {"records": [["a", "b"]]}, "json", 400, "records[0]"),
+        (path, records([1], value_schema='"int"'), "json", 422, "must name avro"),
+        (path, gzip.compress(b"{}"), "json", 400, "Content-Encoding"),
+        (path, '{"records":[{"value":"ä"}]}'.encode("latin-1"), "json", 400, "UTF-8 at byte 22"),
         (path, records([]), "json", 422, "empty"),
         (path, {"records": [{"valeu": 1}]}, "json", 422, "valeu"),
         (path, records(["YQ", "?"]), "binary", 400, "records[1].value: invalid base64"),
@@ -109,10 +119,10 @@ def test_a_bad_request_names_its_cause_and_writes_nothing(shared):
         (path, records([1]), "avro", 42202, "value_schema"),
         (path, records([1], value_schema="int"), "avro", 42205, "Invalid schema"),
         (path, records([1], value_schema_id=99999), "avro", 42205, "99999"),
-        (path, records(["x" * (1 << 20)]), "json", 413, "1048576 bytes"),
-        (path, records([1] * 20_000), "json", 413, "2048 records"),
-        (path, records([{}] * 200, value_schema=json.dumps(padded)), "avro", 413, "encoded request"),
-        (path, records([[0] * 9000], value_schema=json.dumps(padded)), "avro", 413, "8192 values"),
+        (path, records(["x" * (5 << 18)]), "json", 413, "1310720 bytes"),
+        (path, {"records": [{}] * 131_073}, "json", 413, "131072 records"),
+        (path, records([{}] * 1000, value_schema=json.dumps(padded)), "avro", 413, "encoded request"),
+        (path, records([[0] * 11_000], value_schema=json.dumps(padded)), "avro", 413, "10240 values"),
         (path, records([1], value_schema='"int"'), "avro", 40801, "incompatible"),
         (f"/v3/clusters/other{path}/records", text("a"), "", 404, "this cluster's id is"),
         (batch, {"entries": [text("a", id="1")] * 2}, "", 400, "distinct"),
@@ -126,6 +136,64 @@ def test_a_bad_request_names_its_cause_and_writes_nothing(shared):
     assert json.loads(node.request("GET", f"{path}/partitions/0/offsets")[1])["end_offset"] == 0
     assert len(json.loads(node.request("GET", path)[1])["partitions"][0]["replicas"]) == 3
     assert topic in json.loads(node.request("GET", "/topics")[1])
+
+
+def test_every_encoding_of_a_body_stores_the_same_record(shared):
+    topic, node = new_topic(shared), shared.nodes[1]
+    routes = [
+        (f"/topics/{topic}", records(["ä😀"]), "json"),
+        (v3_path(node, topic), text('"ä😀"'), ""),
+        (v3_path(node, topic) + ":batch", {"entries": [text('"ä😀"', id="1")]}, ""),
+        (f"/subjects/{topic}-value/versions", {"schema": '"int"'}, ""),
+    ]
+    compressed = {"Content-Encoding": "gzip"}
+    for path, body, kind in routes:
+        for encoding in ["utf-8", "utf-16-le", "utf-16-be"]:
+            data = ("\ufeff" + json.dumps(body, ensure_ascii=False)).encode(encoding)
+            assert post(node, path, data, kind)[0] in (200, 207)
+            assert post(node, path, gzip.compress(data), kind, **compressed)[0] in (200, 207)
+    path, body, kind = routes[0]
+    assert post(node, path, gzip.compress(json.dumps(body).encode())[:-1], kind, **compressed)[0] == 400
+    assert post(node, path, gzip.compress(b" " * (7 << 20)), kind, **compressed)[0] == 413
+    assert values(shared, topic) == ['"ä😀"'.encode()] * 18
+
+
+def test_a_pool_of_https_connections_is_served(tmp_path):
+    klamm, (kafka, grpc, http) = os.environ["KLAMM"], free_ports(3)
+    subprocess.run([klamm, "security", "init", tmp_path / "keys", "--node", "1=127.0.0.1"], check=True)
+    settings = single_node(tmp_path / "data", f"127.0.0.1:{grpc}", f"127.0.0.1:{http}")
+    settings |= {
+        "listeners": f"PLAINTEXT://127.0.0.1:{kafka}",
+        "http_ssl_keystore_location": tmp_path / "keys/node-1.pem",
+    }
+    tls = ssl.create_default_context(cafile=tmp_path / "keys/ca.pem")
+
+    async def is_served():
+        with suppress(OSError):
+            reader, writer = await asyncio.open_connection("127.0.0.1", http, ssl=tls)
+            with closing(writer):
+                writer.write(b"GET /topics HTTP/1.1\r\nHost: localhost\r\n\r\n")
+                return b" 200 " in await reader.readline()
+
+    async def pool():
+        return await asyncio.gather(*(is_served() for _ in range(50)))
+
+    with Server(klamm, settings, log=tmp_path / "log"):
+        until("the node is ready", lambda: asyncio.run(is_served()))
+        assert asyncio.run(pool()) == [True] * 50
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("count", "last_code"), [(5_000, 200), (100_000, 408)])
+def test_a_client_that_reads_late_learns_what_was_stored(shared, count, last_code):
+    topic, node = new_topic(shared), shared.nodes[1]
+    stream = Stream(node, v3_path(node, topic))
+    stream.socket.settimeout(4 * TIMEOUT)
+    stream.send(json.dumps(text("x" * 1000)) * count)
+    stream.send("")
+    codes = [answer["error_code"] for answer in iter(stream.answer, None)]
+    assert (set(codes[:-1]), codes[-1]) == ({200}, last_code)
+    assert json.loads(node.request("GET", f"/topics/{topic}/partitions/0/offsets")[1])["end_offset"] == codes.count(200)
 
 
 def test_a_stream_answers_in_order_while_it_is_open(shared):
@@ -143,7 +211,7 @@ def test_a_stream_answers_in_order_while_it_is_open(shared):
     stream.send(json.dumps(text("x" * 10_000)) * 200)
     stream.send("")
     assert [answer["offset"] for answer in iter(stream.answer, None)] == list(range(2, 202))
-    oversized.send('{"value":"' + "x" * (1 << 20))
+    oversized.send('{"value":"' + "x" * (5 << 18))
     truncated.send("{")
     truncated.send("")
     assert [one["error_code"] for ended in (oversized, truncated) for one in iter(ended.answer, None)] == [413, 400]
@@ -158,7 +226,8 @@ def test_requests_share_a_producer_and_a_bad_record_fails_alone(shared, rng):
     producers = node.metric("klamm_broker_producers")
     requests = [[prefix * (rng.random() < 0.9) + b"%d/%d" % (one, at) for at in range(10)] for one in range(40)]
     with ThreadPoolExecutor(8) as threads:
-        answers = list(threads.map(lambda sent: post(node, f"/topics/{topic}", records(map(b64, sent)))[1], requests))
+        bodies = (records(map(b64, sent)) for sent in requests)
+        answers = list(threads.map(lambda body: post(node, f"/topics/{topic}", body, "binary")[1], bodies))
     stored = values(shared, topic)
     for sent, answer in zip(requests, answers, strict=True):
         offsets = sorted(outcome["offset"] for outcome in answer["offsets"] if outcome["error_code"] != 50002)
@@ -168,7 +237,8 @@ def test_requests_share_a_producer_and_a_bad_record_fails_alone(shared, rng):
 
 
 @pytest.mark.slow
-def test_success_needs_the_in_sync_replicas(cluster):
+def test_success_needs_the_in_sync_replicas(impatient):
+    cluster = impatient
     topic, node = new_topic(cluster, {"min.insync.replicas": "3"}), cluster.nodes[1]
     assert verdicts(node, "created-on-demand", [b"a"]) == verdicts(node, topic, [b"a"]) == [None]
     cluster.delete_topic("created-on-demand")
@@ -183,7 +253,7 @@ def test_success_needs_the_in_sync_replicas(cluster):
 @pytest.mark.slow
 def test_a_throttled_flood_is_refused_and_delays_nobody_else():
     with (
-        Cluster(os.environ["KLAMM"], nodes=1, memory_bytes_max=512 << 20) as cluster,
+        Cluster(os.environ["KLAMM"], nodes=1, memory_bytes_max=512 << 20, http_produce_timeout_ms=3000) as cluster,
         ThreadPoolExecutor(60) as threads,
     ):
         flooded, topic, node = new_topic(cluster), new_topic(cluster, IDS), cluster.nodes[1]

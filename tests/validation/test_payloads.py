@@ -193,6 +193,20 @@ def test_a_json_schema_finds_its_references(shared, judge):
         assert (good, "/age: the value is less than the minimum of 0" in bad) == (None, True)
 
 
+def test_one_name_for_two_referenced_schemas_refuses_nothing(shared, judge):
+    def named(name, subject):
+        return {"name": name, "subject": subject, "version": 1}
+
+    kinds = ["integer", "string"]
+    for kind in kinds:
+        register(shared.nodes[1], f"one-{kind}", {"type": kind}, "JSON")
+        array = {"type": "array", "items": {"$ref": "common.json"}}
+        register(shared.nodes[1], kind, array, "JSON", references=[named("common.json", f"one-{kind}")])
+    schema, references = {"items": [{"$ref": kind} for kind in kinds]}, [named(kind, kind) for kind in kinds]
+    errors = judge(schema, "JSON", [b'[[1],["a"]]', b"[1]"], references=references)
+    assert [error is None for error in errors] == [True, False]
+
+
 def chain(length, width, end):
     links = {f"d{at}": {"allOf": [{"$ref": f"#/definitions/d{at + 1}"}] * width} for at in range(length)}
     return {"definitions": links | {f"d{length}": end}, "allOf": [{"$ref": "#/definitions/d0"}]}
@@ -212,11 +226,18 @@ def test_expensive_schemas_and_payloads_get_a_final_verdict(judge):
             None,
         ),
         (chain(3_000, 2, {"items": {"$ref": "#"}}), b"[" * 100 + b"]" * 100, "nested too deeply"),
-        # An optimised build follows single links without growing the stack, so the reason depends on the build.
-        (chain(12_000, 1, {"type": "array", "items": {"$ref": "#"}}), b"[" * 100 + b"1" + b"]" * 100, "INVALID_RECORD"),
-        (chain(13_000, 1, {}), b"1", "more than 50000 values"),
+        (chain(3_000, 1, {"items": {"$ref": "#"}}), b"[" * 100 + b"]" * 100, "nested too deeply"),
+        (
+            {
+                "$defs": {str(at): {"items": {"$ref": f"#/$defs/{at + 1}"}} for at in range(17_000)} | {"17000": {}},
+                "$ref": "#/$defs/0",
+            },
+            b"[[1]]",
+            None,
+        ),
+        (chain(13_000, 1, {}), b"1", None),
         ({"pattern": "^(?=a)(a+)+\\1$"}, b'"' + b"a" * 60 + b'!"', "schema"),
-        ({"pattern": "(.{1000}){1000}"}, b'"a"', "cannot be compiled"),
+        ({"pattern": "(.{1000}){1000}"}, b'"a"', None),
         ({}, b"[" * 100_000, "recursion limit"),
         ({}, b"[" + b"0," * 300_000 + b"0]", "too many values"),
         ({"uniqueItems": True}, json.dumps(list(range(90_000))).encode(), None),

@@ -21,6 +21,8 @@ from support import (
     QUICK,
     Writer,
     alter,
+    avro,
+    b64,
     elect,
     framed,
     new_topic,
@@ -28,6 +30,7 @@ from support import (
     records,
     register,
     registry,
+    v3_path,
     values,
     verdicts,
     violations,
@@ -71,15 +74,56 @@ def test_confluents_serialisers_pass(shared, in_header):
     writer = Writer(shared, topic, compression_type="zstd")
     for serialise, value in [
         (AvroSerializer(client, json.dumps(ORDER), conf=conf), {"id": 1, "note": "ü"}),
+        (AvroSerializer(client, '"long"', conf=conf), 42),
         (JSONSerializer(json.dumps(PERSON), client, conf=conf), {"age": 3}),
         (ProtobufSerializer(Interval, client, conf), Interval(start_time={"seconds": 1})),
         (ProtobufSerializer(Interval, client, conf), Interval()),
     ]:
-        context = SerializationContext(topic, "value", [])
+        context = SerializationContext(topic, "value", [("__value_schema_id", framed(99999))] * in_header)
         data = serialise(value, context)
         assert writer.error(data, headers=context.headers) is None
         assert writer.error(data + b"\xff", headers=context.headers) == INVALID
-    assert len(values(shared, topic)) == 4
+    assert len(values(shared, topic)) == 5
+
+
+def test_the_console_and_v3_keep_a_schema_id_in_its_header(shared):
+    topic, node = new_topic(shared, PAYLOADS), shared.nodes[1]
+    named = framed(register(node, f"{topic}-value", ORDER))
+    header = {"name": "__value_schema_id", "value": named.hex(), "format": "hex"}
+    message = {"value": '{"id": 42}', "valueFormat": "avro", "headers": [header]}
+    assert post(node, f"/api/topics/{topic}/messages", message)[0] == 200
+    forwarded = {"value": {"data": {"id": 42}}, "headers": [{"name": header["name"], "value": b64(framed(99999))}]}
+    post(node, v3_path(node, topic), forwarded)
+    expected = (avro(ORDER, {"id": 42}), [(header["name"], named)])
+    assert [(record.value, record.headers) for record in shared.read(topic)] == [expected] * 2
+
+
+def test_a_protobuf_map_keeps_its_style_and_an_old_schema_keeps_its_id(shared):
+    topic, node = new_topic(shared, PAYLOADS), shared.nodes[1]
+    text = (
+        'syntax = "proto3"; message Order { %s message Created { string id = 1; } message Paid { int64 cents = 1; } }'
+    )
+    entry = "message TagsEntry { option map_entry = true; string key = 1; string value = 2; }"
+    styles = [text % "map<string, string> tags = 1;", text % f"repeated .Order.TagsEntry tags = 1; {entry}"]
+    short, spelled = (register(node, f"{topic}-value", style, "PROTOBUF") for style in styles)
+    assert ["TagsEntry" in node.request("GET", f"/schemas/ids/{one}")[1] for one in (short, spelled)] == [False, True]
+    paid = [framed(one, bytes([4, 0, 2 * index, 8, 5])) for one in (short, spelled) for index in (1, 2)]
+    assert [error is None for error in verdicts(node, topic, paid)] == [True, True, False, True]
+
+    # An import stores a version as 0.1.4 did.
+    assert node.request("PUT", f"/mode/old-{topic}", {"mode": "IMPORT"})[0] == 200
+    register(node, f"old-{topic}", styles[0], "PROTOBUF", id=short, version=1)
+    assert node.request("DELETE", f"/mode/old-{topic}")[0] == 200
+    assert [register(node, f"old-{topic}", style, "PROTOBUF") for style in styles] == [short, short]
+
+
+def test_registration_warns_of_a_constraint_that_is_not_enforced(shared):
+    topic, node = new_topic(shared, PAYLOADS), shared.nodes[1]
+    (shared.folder / "word.json").write_text('{"type": "string", "pattern": "\\\\p{Unknown}"}')
+    done = shared.attempt(f"schema register {topic}-value word.json --type json")
+    assert "not enforced by payload validation" in done.stderr
+    errors = verdicts(node, topic, [framed(int(done.stdout), data) for data in (b'"a"', b"1")])
+    assert [error is None for error in errors] == [True, False]
 
 
 def test_a_schema_is_valid_as_soon_as_another_node_has_registered_it(shared):

@@ -9,7 +9,9 @@ use std::time::Duration;
 use klamm_client::ErrorCode;
 use klamm_client::admin::{Admin, AlterConfig, ConfigEntry, ConfigResource, ConfigSource};
 use klamm_metadata::config::{DEAD_LETTERS_ENABLE, DeadLetterTopicError, REMOTE_STORAGE_ENABLE, reason_for_no_effect};
-use klamm_metadata::config::{broker_setting, cluster_setting, group_setting, is_validation_setting, topic_setting};
+use klamm_metadata::config::{
+    broker_setting, cluster_setting, group_setting, idle_validation_settings, is_validation_setting, topic_setting,
+};
 use klamm_types::NodeId;
 
 use crate::failure::Failure;
@@ -19,7 +21,6 @@ const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
 const DEAD_LETTER_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
-const PAYLOAD: &str = "klamm.schema.validation.payload";
 const MIN_ISR: &str = "min.insync.replicas";
 /// How many share groups are searched for users of a dead-letter topic.
 const GROUPS_MAX: usize = 1000;
@@ -179,19 +180,10 @@ impl Review {
                 .notes
                 .extend(idle.map(|name| format!("{name} has no effect while {REMOTE_STORAGE_ENABLE} is false")));
         }
-        let switches_on = |name: &String, value: &str| {
-            is_validation_setting(name) && name.ends_with(".validation") && value.eq_ignore_ascii_case("true")
-        };
-        // Redpanda's names are described only once they are set.
-        let sets_switch =
-            |change: &AlterConfig| matches!(change, AlterConfig::Set { name, value } if switches_on(name, value));
-        if is_set(PAYLOAD)
-            && !after.iter().any(|(name, value)| switches_on(name, value))
-            && !changes.iter().any(sets_switch)
-        {
-            review.notes.push(format!(
-                "{PAYLOAD} has no effect without confluent.value.schema.validation=true, or the same for keys"
-            ));
+        if changes.iter().map(name_of).any(is_validation_setting) && !entries.is_empty() {
+            review.notes.extend(idle_validation_settings(&|name| {
+                own_value_after(entries, changes, name)
+            }));
         }
         for entry in entries.iter().filter(|entry| is_set(&entry.name)) {
             if let Some(reason) = entry.documentation.as_deref().and_then(reason_for_no_effect) {
@@ -242,13 +234,34 @@ fn is_checked(name: &str) -> bool {
     ];
     let mut pairs = ORDERED.iter().chain(&CAPPED).chain(&NEEDS_POLICY);
     name.starts_with("errors.deadletterqueue.")
-        || name == PAYLOAD
+        || is_validation_setting(name)
         || NEEDS_TIERING.contains(&name)
         || pairs.any(|(one, other)| name == *one || name == *other)
         || docs
             .into_iter()
             .flatten()
             .any(|doc| reason_for_no_effect(doc).is_some())
+}
+
+/// Warns about the settings of a new topic.
+pub fn review_new_topic(settings: &[(String, String)]) {
+    let own = |name: &str| Some(settings.iter().rfind(|(given, _)| given == name)?.1.as_str());
+    for note in idle_validation_settings(&own) {
+        output::note(format_args!("warning: {note}"));
+    }
+}
+
+/// A topic's own value after a change. Redpanda's names are described only once they are set.
+fn own_value_after<'a>(entries: &'a [ConfigEntry], changes: &'a [AlterConfig], name: &str) -> Option<&'a str> {
+    match changes.iter().find(|change| name_of(change) == name) {
+        Some(AlterConfig::Set { value, .. }) => Some(value),
+        Some(_) => None,
+        None => entries
+            .iter()
+            .find(|entry| entry.name == name && entry.source == ConfigSource::Topic)?
+            .value
+            .as_deref(),
+    }
 }
 
 /// The effective values after a change of the values that come from `source`.

@@ -33,6 +33,45 @@ pub fn has_more_values(text: &[u8], limit: usize) -> bool {
     text.len() > limit && starts.nth(limit).is_some()
 }
 
+/// How deeply the text's arrays and objects are nested.
+pub fn depth(text: &[u8]) -> usize {
+    let mut scanner = Scanner::default();
+    let outside = text.iter().filter(|byte| scanner.is_outside(**byte));
+    let depths = outside.scan(0usize, |depth, byte| {
+        match byte {
+            b'[' | b'{' => *depth += 1,
+            b']' | b'}' => *depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        Some(*depth)
+    });
+    depths.max().unwrap_or(0)
+}
+
+/// Replaces each escaped half of a surrogate pair that stands alone. JavaScript writes one after it has cut a string within an
+/// emoji. Such a text is valid JSON, but Rust's strings cannot hold it.
+pub fn without_lone_surrogates(text: &[u8]) -> Vec<u8> {
+    const REPLACEMENT: &[u8] = br"\ufffd";
+    let unit_at = |at: usize| {
+        let digits = text.get(at..at + REPLACEMENT.len())?.strip_prefix(br"\u")?;
+        u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
+    };
+    let (mut out, mut at) = (text.to_vec(), 0);
+    while at < text.len() {
+        at += match unit_at(at) {
+            Some(0xd800..0xdc00) if matches!(unit_at(at + REPLACEMENT.len()), Some(0xdc00..0xe000)) => {
+                2 * REPLACEMENT.len()
+            }
+            Some(0xd800..0xe000) => {
+                out[at..][..REPLACEMENT.len()].copy_from_slice(REPLACEMENT);
+                REPLACEMENT.len()
+            }
+            _ => 1 + usize::from(text[at] == b'\\'),
+        };
+    }
+    out
+}
+
 /// Removes whitespace and needless escapes from valid JSON, and keeps the order of fields and the digits of numbers.
 /// So a key has the same bytes, and the same partition, whichever library wrote its JSON.
 pub fn compact(text: &str) -> Vec<u8> {

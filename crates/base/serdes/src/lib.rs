@@ -28,6 +28,7 @@ use std::sync::Arc;
 
 use avro::AvroSchema;
 use json_schema::JsonSchema;
+pub use json_schema::constraints;
 pub use meter::{Meter, Stop};
 use protobuf::ProtobufSchema;
 
@@ -73,6 +74,16 @@ pub enum CompatibilityPolicy {
     Strict,
     /// Optional properties may be added, properties may be removed, and objects may be closed.
     Lenient,
+}
+
+/// How the text of a Protobuf schema writes its maps. Confluent's Java code numbers nested messages by their place in the
+/// text, so the two styles give different message indexes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MapStyle {
+    /// As `map<…>`.
+    Short,
+    /// As repeated fields with entry messages.
+    Entries,
 }
 
 /// A schema that another one refers to. Its own references stand before it.
@@ -159,10 +170,11 @@ impl Schema {
     }
 
     /// Whether both texts describe the same schema. In Avro, the order of attributes is irrelevant, and a referenced
-    /// type equals its inlined definition.
+    /// type equals its inlined definition. In Protobuf, the [`MapStyle`] is irrelevant.
     pub fn is_equivalent(&self, other: &Schema) -> bool {
         match (&self.parsed, &other.parsed) {
             (Parsed::Avro(schema), Parsed::Avro(other)) => schema.inlined() == other.inlined(),
+            (Parsed::Protobuf(schema), Parsed::Protobuf(other)) => schema.with_short_maps() == other.with_short_maps(),
             _ => self.kind() == other.kind() && self.text() == other.text(),
         }
     }
@@ -260,13 +272,26 @@ impl Schema {
         }
     }
 
-    /// The name that subject name strategies use: Avro's full name, JSON Schema's title, or the full name of the Protobuf
-    /// message that the indexes select.
+    /// The name that subject name strategies use: Avro's full name or type, JSON Schema's title, or the full name of the
+    /// Protobuf message that the indexes select.
     pub fn record_name(&self, indexes: &[u8]) -> Option<String> {
+        self.record_names(indexes).into_iter().next()
+    }
+
+    /// Like [`Schema::record_name`], with both names where [`MapStyle::Short`] makes the indexes ambiguous.
+    pub fn record_names(&self, indexes: &[u8]) -> Vec<String> {
         match &self.parsed {
-            Parsed::Avro(schema) => schema.record_name(),
-            Parsed::Json(schema) => schema.title.clone(),
-            Parsed::Protobuf(schema) => schema.record_name(indexes),
+            Parsed::Avro(schema) => Vec::from_iter(schema.record_name()),
+            Parsed::Json(schema) => Vec::from_iter(schema.title.clone()),
+            Parsed::Protobuf(schema) => schema.record_names(indexes),
+        }
+    }
+
+    /// `None` unless a Protobuf map precedes a nested message.
+    pub fn map_style(&self) -> Option<MapStyle> {
+        match &self.parsed {
+            Parsed::Avro(_) | Parsed::Json(_) => None,
+            Parsed::Protobuf(schema) => schema.map_style(),
         }
     }
 

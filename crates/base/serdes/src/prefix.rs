@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use crate::{PayloadError, Schema, SchemaType};
+
 /// The header of a record that names the schema of its key.
 pub const KEY_HEADER: &str = "__key_schema_id";
 /// The header of a record that names the schema of its value.
@@ -41,6 +43,39 @@ pub fn write(id: u32, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
+/// A key or value without its schema id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Unframed<'a> {
+    pub id: SchemaId,
+    /// The bytes after the id in the header, if a header names the schema.
+    pub header_indexes: Option<&'a [u8]>,
+    pub payload: &'a [u8],
+}
+
+impl<'a> Unframed<'a> {
+    /// `header` is the value of the part's last schema header. It takes precedence over a prefix.
+    pub fn of(part: &'a [u8], header: Option<&'a [u8]>) -> Option<Unframed<'a>> {
+        let (id, header_indexes, payload) = match header.and_then(split) {
+            Some((id, indexes)) => (id, Some(indexes), part),
+            None => read(part).map(|(id, payload)| (SchemaId::Id(id), None, payload))?,
+        };
+        Some(Unframed {
+            id,
+            header_indexes,
+            payload,
+        })
+    }
+
+    pub fn to_json(&self, schema: &Schema) -> Result<String, PayloadError> {
+        match self.header_indexes.filter(|_| schema.kind() == SchemaType::Protobuf) {
+            None => schema.to_json(self.payload),
+            // A header without indexes means the first message.
+            Some([]) => schema.to_json(&[&[0], self.payload].concat()),
+            Some(indexes) => schema.to_json(&[indexes, self.payload].concat()),
+        }
+    }
+}
+
 /// The schema that the value of a header names.
 pub fn from_header(value: &[u8]) -> Option<SchemaId> {
     Some(split(value)?.0)
@@ -74,6 +109,23 @@ mod tests {
         for other in [&b""[..], b"\0", b"\0\0\0\0", b"\x01\0\0\0\x07abc", b"{\"a\": 1}"] {
             assert_eq!(read(other), None, "{other:?}");
         }
+    }
+
+    #[test]
+    fn every_framing_gives_the_same_json() {
+        let schema = Schema::parse(SchemaType::Protobuf, "message A { optional int32 a = 1; }", &[]).unwrap();
+        for (part, header) in [
+            (write(7, b"\0\x08\x05"), None),
+            (vec![8, 5], Some(write(7, b"\0"))),
+            (vec![8, 5], Some(write(7, b""))),
+        ] {
+            let unframed = Unframed::of(&part, header.as_deref()).unwrap();
+            assert_eq!(
+                (unframed.id, &*unframed.to_json(&schema).unwrap()),
+                (SchemaId::Id(7), r#"{"a":5}"#)
+            );
+        }
+        assert_eq!(Unframed::of(b"text", Some(b"text")), None);
     }
 
     #[test]

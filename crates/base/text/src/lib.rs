@@ -22,8 +22,9 @@ pub use document::{Encodings, decode, transcode};
 pub use input::{first_line, read};
 pub use lines::{Line, Lines};
 pub use pattern::{Pattern, PatternError};
+pub use transcoder::Transcoder;
 
-const BYTE_ORDER_MARK: &str = "\u{feff}";
+pub const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// Why input can't be read as text. The message never quotes the input, which may contain a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

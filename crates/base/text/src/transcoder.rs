@@ -27,8 +27,9 @@ impl Encoding {
     }
 }
 
+/// Converts a stream piece by piece.
 #[derive(Default)]
-pub(crate) struct Transcoder {
+pub struct Transcoder {
     encoding: Option<Encoding>,
     /// The first bytes while the encoding is unknown, or an incomplete UTF-16 character.
     pending: Vec<u8>,
@@ -36,7 +37,7 @@ pub(crate) struct Transcoder {
 
 impl Transcoder {
     /// Appends the converted bytes to `out`. After an error, `out` has all the text before the invalid character.
-    pub(crate) fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Problem> {
+    pub fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Problem> {
         self.pending.extend_from_slice(bytes);
         let is_undecided = self.encoding.is_none() && self.pending.len() < DETECTION_BYTES;
         // A short first line, typed at a terminal, must not wait for more input.
@@ -46,7 +47,11 @@ impl Transcoder {
         self.convert(out)
     }
 
-    pub(crate) fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), Problem> {
+    pub fn is_utf16(&self) -> bool {
+        matches!(self.encoding, Some(Encoding::Utf16(_)))
+    }
+
+    pub fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), Problem> {
         self.convert(out)?;
         if self.pending.is_empty() {
             Ok(())

@@ -144,13 +144,16 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
         }
         Command::Register(args) => {
             let registry = args.registry.client(common).await?;
-            let registered = registry
-                .register(&args.subject, &args.schema()?)
+            let (registered, warnings) = registry
+                .register_with_warnings(&args.subject, &args.schema()?)
                 .await
                 .map_err(refused)?;
             output::print(common.output, &json!({"id": registered.id}), |_| {
                 registered.id.to_string()
             })?;
+            for warning in warnings {
+                output::note(format_args!("warning: {warning}"));
+            }
         }
         Command::Delete(args) => delete(common, &args).await?,
         Command::Check(args) => {

@@ -195,6 +195,7 @@ pub fn new_topic(
     replicas: Option<i16>,
     config: Vec<(String, String)>,
 ) -> NewTopic {
+    crate::setting_checks::review_new_topic(&config);
     let mut topic = NewTopic::new(name);
     if let Some(count) = partitions {
         topic = topic.partitions(count);

@@ -20,6 +20,7 @@ pub(super) struct Options {
     pub partitioner: Option<Arc<dyn Partitioner>>,
     pub sticky_time_max: Option<Duration>,
     pub resends_valid_records: bool,
+    pub waits_out_throttling: bool,
     pub trace_context: Option<Arc<dyn Fn() -> Option<TraceContext> + Send + Sync>>,
 }
 
@@ -103,6 +104,13 @@ impl ProducerBuilder {
     /// order. By default the whole batch fails, as in Java. Transactions ignore this option.
     pub fn resend_valid_records(mut self, resend: bool) -> ProducerBuilder {
         self.options.resends_valid_records = resend;
+        self
+    }
+
+    /// Restarts the delivery timeout whenever a broker's throttle time ends, so that a quota delays records but never fails
+    /// them. Records that are being retried after an error still time out. By default the throttle time counts, as in Java.
+    pub fn wait_out_throttling(mut self, wait: bool) -> ProducerBuilder {
+        self.options.waits_out_throttling = wait;
         self
     }
 

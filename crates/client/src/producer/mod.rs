@@ -174,6 +174,7 @@ impl Producer {
     fn set_options(&mut self, options: Options) {
         self.shared.core().sticky_time_max = options.sticky_time_max.unwrap_or(Duration::MAX);
         self.shared.core().resends_valid_records = options.resends_valid_records;
+        self.shared.core().waits_out_throttling = options.waits_out_throttling;
         self.options = options;
     }
 

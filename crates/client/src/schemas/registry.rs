@@ -166,6 +166,8 @@ struct Found {
 #[derive(Deserialize)]
 struct Registered {
     id: u32,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -219,12 +221,25 @@ impl SchemaRegistry {
     /// # Errors
     /// The schema is invalid or incompatible with earlier versions, or the registry can't be reached.
     pub async fn register(&self, subject: &str, schema: &NewSchema) -> Result<RegisteredSchema, RegistryError> {
+        Ok(self.register_with_warnings(subject, schema).await?.0)
+    }
+
+    /// Like [`register`](SchemaRegistry::register). The warnings name the parts of a JSON Schema that Klamm's payload
+    /// validation does not enforce.
+    ///
+    /// # Errors
+    /// As for `register`.
+    pub async fn register_with_warnings(
+        &self,
+        subject: &str,
+        schema: &NewSchema,
+    ) -> Result<(RegisteredSchema, Vec<String>), RegistryError> {
         let parsed = self
             .parsed(subject, schema.kind, &schema.text, &schema.references)
             .await?;
         let path = format!("/subjects/{}/versions", encoded(subject));
-        let Registered { id } = self.ask(&Method::POST, &path, &schema.to_json()).await?;
-        Ok(RegisteredSchema { id, schema: parsed })
+        let Registered { id, warnings } = self.ask(&Method::POST, &path, &schema.to_json()).await?;
+        Ok((RegisteredSchema { id, schema: parsed }, warnings))
     }
 
     /// Looks up a schema that the subject must have already. Programs in production often may not register any.

@@ -66,6 +66,9 @@ pub const DEMOTION_LEVEL: u32 = INTEGRITY_LEVEL;
 /// From this level on, streams groups have warm-up tasks, rack tags and topology descriptions.
 pub const WARMUP_LEVEL: u32 = INTEGRITY_LEVEL;
 
+/// Every node's schema registry applies `klamm.schemas.strict.acls.enable`.
+pub const STRICT_SCHEMA_ACLS_LEVEL: u32 = INTEGRITY_LEVEL;
+
 /// A metadata level, and what it adds to the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {

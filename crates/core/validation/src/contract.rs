@@ -1,6 +1,6 @@
 //! A schema that is ready to validate payloads.
 
-use klamm_serdes::{Meter, PayloadError, Reference, Schema, SchemaType, Stop};
+use klamm_serdes::{Meter, PayloadError, Reference, Schema, SchemaType};
 
 use crate::json::JsonValidator;
 
@@ -22,8 +22,7 @@ pub enum Effort {
 
 pub struct Contract {
     schema: Schema,
-    /// A registry accepts some JSON Schemas that cannot be compiled. Their ids are still valid.
-    json: Option<Result<JsonValidator, String>>,
+    json: Option<JsonValidator>,
     size: usize,
 }
 
@@ -31,7 +30,7 @@ impl Contract {
     pub fn new(schema: Schema, references: &[Reference]) -> Contract {
         let json = (schema.kind() == SchemaType::Json).then(|| JsonValidator::new(schema.text(), references));
         let text_bytes = schema.text().len() + references.iter().map(|reference| reference.text.len()).sum::<usize>();
-        let pattern_bytes: usize = json.iter().flatten().map(|json| json.pattern_bytes).sum();
+        let pattern_bytes = json.as_ref().map_or(0, |json| json.pattern_bytes);
         Contract {
             schema,
             json,
@@ -41,6 +40,11 @@ impl Contract {
 
     pub fn schema(&self) -> &Schema {
         &self.schema
+    }
+
+    /// Describes the parts of the schema that [`Contract::validate`] does not enforce.
+    pub fn omissions(&self) -> &[String] {
+        self.json.as_ref().map_or(&[], |json| &json.omissions)
     }
 
     /// An estimate of its memory, in bytes.
@@ -62,13 +66,7 @@ impl Contract {
         meter.begin(payload.len());
         match &self.json {
             None => self.schema.check_encoding(indexes, payload, meter),
-            Some(Ok(json)) => json.validate(payload, meter, effort),
-            Some(Err(reason)) => {
-                meter.stop(Stop::Limit);
-                Err(PayloadError::new(format!(
-                    "the JSON Schema cannot be compiled: {reason}"
-                )))
-            }
+            Some(json) => json.validate(payload, meter, effort),
         }
     }
 }

@@ -16,6 +16,9 @@ const RESOLVED_MAX: usize = 16;
 pub trait Snapshot: Send + Sync {
     fn has_subject(&self, subject: &str) -> bool;
 
+    /// Like `has_subject`, but soft-deleted versions do not count, and a final `*` matches any record name.
+    fn has_live_subject(&self, pattern: &str) -> bool;
+
     /// Whether any version of the subject has this schema. Soft-deleted versions count.
     fn membership(&self, subject: &str, id: SchemaId) -> Option<Membership>;
 
@@ -83,7 +86,7 @@ struct Framed<'b> {
 enum Fault {
     Undecided(Undecided),
     MissingId,
-    BadHeader(&'static str),
+    BadHeader,
     Unregistered(SchemaId),
     /// The error is absent if the producer may not read the schema.
     Payload(Cause, SchemaId, Option<PayloadError>),
@@ -156,21 +159,23 @@ impl Judge<'_> {
             contract: None,
             is_readable: self.reads_all_schemas,
         };
-        let mut record_name = None;
-        if strategy != SubjectStrategy::TopicName {
+        let subject_of = |record_name: Option<&str>| strategy.subject(self.topic, part, record_name);
+        let mut subjects = Vec::from_iter(subject_of(None));
+        if subjects.is_empty() {
             self.parse(&mut resolved, None, framed)?;
-            record_name = resolved
+            let names = resolved
                 .contract
-                .as_ref()
-                .and_then(|contract| contract.schema().record_name(resolved.indexes));
+                .iter()
+                .flat_map(|contract| contract.schema().record_names(resolved.indexes));
+            subjects.extend(names.filter_map(|name| subject_of(Some(&name))));
         }
-        let subject = strategy
-            .subject(self.topic, part, record_name.as_deref())
-            .ok_or(Fault::Unregistered(id))?;
-        let membership = self.snapshot.membership(&subject, id).ok_or(Fault::Unregistered(id))?;
+        let registered = subjects
+            .iter()
+            .find_map(|subject| Some((subject, self.snapshot.membership(subject, id)?)));
+        let (subject, membership) = registered.ok_or(Fault::Unregistered(id))?;
         if strategy == SubjectStrategy::TopicName && self.config.checks_payload {
             resolved.is_readable |= membership == Membership::Direct;
-            self.parse(&mut resolved, Some(&subject), framed)?;
+            self.parse(&mut resolved, Some(subject), framed)?;
         }
         Ok(resolved)
     }
@@ -208,8 +213,8 @@ impl Judge<'_> {
             Fault::MissingId => add(Cause::MissingId, &|| {
                 format!("the {part} has no schema id; use a schema registry serialiser")
             }),
-            Fault::BadHeader(problem) => add(Cause::BadHeader, &|| {
-                format!("the header {} {problem}", header_of(rule.0))
+            Fault::BadHeader => add(Cause::BadHeader, &|| {
+                format!("the header {} does not contain a schema id", header_of(rule.0))
             }),
             Fault::Unregistered(id) => add(Cause::UnregisteredId, &|| {
                 let subject = rule.1.subject(self.topic, rule.0, None);
@@ -257,7 +262,7 @@ impl Framed<'_> {
     }
 }
 
-/// Finds the schema id. A header takes precedence over a prefix, and a null needs neither.
+/// Finds the schema id. The last header takes precedence over a prefix, and a null needs neither.
 fn frame<'b>(record: &RecordView<'b>, part: RecordPart) -> Result<Option<Framed<'b>>, Fault> {
     let Some(bytes) = (match part {
         RecordPart::Key => record.key,
@@ -265,19 +270,11 @@ fn frame<'b>(record: &RecordView<'b>, part: RecordPart) -> Result<Option<Framed<
     }) else {
         return Ok(None);
     };
-    let mut headers = record.headers().filter(|(name, _)| *name == header_of(part).as_bytes());
-    let ((id, after_id), separate_payload) = match headers.next() {
+    // Stream processors pass their input's header on, and the serialiser appends another.
+    let headers = record.headers().filter(|(name, _)| *name == header_of(part).as_bytes());
+    let ((id, after_id), separate_payload) = match headers.last() {
         None => (prefix::split(bytes).ok_or(Fault::MissingId)?, None),
-        // Java's deserialisers take the last of these headers, and Python's the first.
-        Some(first) if headers.any(|other| other != first) => {
-            return Err(Fault::BadHeader("is repeated with different values"));
-        }
-        Some((_, value)) => (
-            value
-                .and_then(prefix::split)
-                .ok_or(Fault::BadHeader("does not contain a schema id"))?,
-            Some(bytes),
-        ),
+        Some((_, value)) => (value.and_then(prefix::split).ok_or(Fault::BadHeader)?, Some(bytes)),
     };
     Ok(Some(Framed {
         id,
@@ -286,7 +283,8 @@ fn frame<'b>(record: &RecordView<'b>, part: RecordPart) -> Result<Option<Framed<
     }))
 }
 
-fn header_of(part: RecordPart) -> &'static str {
+/// The header that can name a part's schema.
+pub fn header_of(part: RecordPart) -> &'static str {
     match part {
         RecordPart::Key => KEY_HEADER,
         RecordPart::Value => VALUE_HEADER,

@@ -11,5 +11,5 @@ mod tests;
 mod violation;
 
 pub use contract::{Contract, Effort, STACK_BYTES};
-pub use judge::{Judge, Membership, Snapshot, Undecided};
+pub use judge::{Judge, Membership, Snapshot, Undecided, header_of};
 pub use violation::{Cause, Verdict, Violation, shortened};

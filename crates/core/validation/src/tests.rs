@@ -35,6 +35,10 @@ impl Snapshot for Fixed {
         true
     }
 
+    fn has_live_subject(&self, _: &str) -> bool {
+        true
+    }
+
     fn membership(&self, subject: &str, id: SchemaId) -> Option<Membership> {
         (find(id)?.0 == subject).then_some(Membership::Direct)
     }
@@ -130,14 +134,14 @@ fn every_bad_record_is_named_with_its_field_and_cause() {
         (framed(2, b"\0"), "schema 2 is not registered under the subject t-value"),
         (framed(3, br#"[{"id":1},{}]"#), r#"/1: "id" is a required property"#),
         (framed(4, b"no length"), ""),
-        ((Some(vec![0, 0]), vec![id(0), id(0)]), ""),
+        ((Some(vec![0, 0]), vec![id(9), id(0)]), ""),
         (
             (framed(0, b"\0\0").0, vec![id(9)]),
             "schema 9 is not registered under the subject t-value",
         ),
         (
-            (Some(vec![0, 0]), vec![id(0), id(1)]),
-            "is repeated with different values",
+            (Some(vec![0, 0]), vec![id(0), id(9)]),
+            "schema 9 is not registered under the subject t-value",
         ),
         ((Some(vec![0, 0]), vec![vec![7]]), "does not contain a schema id"),
     ];

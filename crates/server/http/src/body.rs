@@ -5,11 +5,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes, to_bytes};
+use axum::body::{Body, Bytes};
+use axum::http::HeaderMap;
 use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use hyper::body::Body as _;
 use klamm_broker::connection_limit::{ConnectionLimit, ConnectionPermit};
+use klamm_rest::DecodedBody;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -20,7 +22,7 @@ use crate::refusal::Refusal;
 /// A record of a megabyte, written as text.
 const BYTES_MAX: usize = 4 << 20;
 /// Larger bodies need a permit.
-const SMALL_BYTES_MAX: u64 = 64 << 10;
+const SMALL_BYTES_MAX: usize = 64 << 10;
 const LARGE_MAX: usize = 16;
 const LARGE_PER_ADDRESS_MAX: usize = 4;
 /// How long a client may take to send one.
@@ -35,30 +37,29 @@ pub(crate) fn limit() -> Arc<ConnectionLimit> {
 
 /// Reads the body of a request. Returns also the permit that a large one takes.
 pub(crate) async fn read(
+    headers: &HeaderMap,
     body: Body,
     limit: &Arc<ConnectionLimit>,
     address: IpAddr,
 ) -> Result<(Bytes, Option<ConnectionPermit>), Refusal> {
-    let announced = body.size_hint();
-    if announced.lower() > BYTES_MAX as u64 {
+    let mut body = DecodedBody::new(headers, body)?;
+    if body.length_max() > Some(BYTES_MAX) {
         return Err(Refusal::TooLarge { bytes_max: BYTES_MAX });
     }
-    let is_small = announced.upper().is_some_and(|bytes| bytes <= SMALL_BYTES_MAX);
-    let permit = if is_small {
+    let permit = if body.length_max().is_some_and(|bytes| bytes <= SMALL_BYTES_MAX) {
         None
     } else {
         Some(limit.take(address).ok_or(Refusal::TooMany)?)
     };
-    match timeout(READ_MAX, to_bytes(body, BYTES_MAX)).await {
-        // One whose length was not announced may turn out to be small.
-        Ok(Ok(bytes)) => {
-            let permit = permit.filter(|_| bytes.len() as u64 > SMALL_BYTES_MAX);
-            Ok((bytes, permit))
-        }
-        // The client has left, or has sent more than it announced.
-        Ok(Err(_)) => Err(Refusal::TooLarge { bytes_max: BYTES_MAX }),
-        Err(_) => Err(Refusal::Slow),
+    let mut text = Vec::new();
+    let is_whole = timeout(READ_MAX, body.read(&mut text, BYTES_MAX)).await;
+    if !is_whole.map_err(|_| Refusal::Slow)?? {
+        return Err(Refusal::TooLarge { bytes_max: BYTES_MAX });
     }
+    klamm_body::text(&text)?;
+    // A body of unknown length may turn out to be small.
+    let permit = permit.filter(|_| text.len() > SMALL_BYTES_MAX);
+    Ok((text.into(), permit))
 }
 
 /// Has the rest of an answer made on this thread.

@@ -32,7 +32,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::task::JoinError;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
@@ -52,11 +52,12 @@ const BRIEF_REQUEST_MAX: Duration = Duration::from_secs(1);
 const IDLE_MAX: Duration = Duration::from_secs(75);
 /// The longest request, without its body. Those that have one are read by `body`.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
-/// Clients that set up TLS at the same time.
-const HANDSHAKES_MAX: usize = 128;
-const HANDSHAKES_PER_ADDRESS_MAX: usize = 16;
-/// How long a client may take to set up TLS.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(2);
+/// How long a client may take to set up TLS. A pool starts all its handshakes at once, and the last one waits for the others.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+const BRIEF_HANDSHAKE_MAX: Duration = Duration::from_secs(2);
+/// How long a connection above the limits waits for its turn.
+const BRIEF_WAIT_MAX: Duration = Duration::from_secs(10);
+const BRIEF_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 22;
 const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
@@ -80,6 +81,13 @@ enum Stay {
 }
 
 impl Stay {
+    fn handshake_max(&self) -> Duration {
+        match self {
+            Stay::Long(_) => HANDSHAKE_MAX,
+            Stay::Brief(_) => BRIEF_HANDSHAKE_MAX,
+        }
+    }
+
     fn idle_max(&self) -> Duration {
         match self {
             Stay::Long(_) => IDLE_MAX,
@@ -99,9 +107,8 @@ pub(crate) struct Port {
     principal_mapping: PrincipalMapping,
     connections: Arc<ConnectionLimit>,
     brief: Arc<ConnectionLimit>,
-    /// Brief connections that have not sent anything yet.
+    /// Brief connections that have not sent anything yet, or that wait for their turn.
     pending_max: usize,
-    handshakes: Arc<ConnectionLimit>,
     log: LogLimit,
 }
 
@@ -122,7 +129,6 @@ impl Port {
             connections: ConnectionLimit::new(budgets.http_connections, CONNECTIONS_PER_ADDRESS_MAX),
             brief: ConnectionLimit::new(budgets.pending_connections, BRIEF_PER_ADDRESS_MAX),
             pending_max: budgets.pending_connections,
-            handshakes: ConnectionLimit::new(HANDSHAKES_MAX, HANDSHAKES_PER_ADDRESS_MAX),
             log: LogLimit::default(),
         })
     }
@@ -145,16 +151,26 @@ impl Port {
     }
 
     async fn serve_briefly(self: Arc<Port>, stream: TcpStream, address: SocketAddr, mut pending_permit: PendingPermit) {
-        let spoke = pending_permit
-            .unless_evicted(timeout(BRIEF_REQUEST_MAX, stream.peek(&mut [0])))
-            .await;
+        let turn = timeout(BRIEF_WAIT_MAX, self.brief_turn(&stream, address.ip()));
+        let turn = pending_permit.unless_evicted(turn).await;
         drop(pending_permit);
-        if matches!(spoke, Some(Ok(Ok(1..))))
-            && let Some(permit) = self.brief.take(address.ip())
-        {
+        if let Some(Ok(Some(permit))) = turn {
             self.connected(stream, address, Stay::Brief(permit)).await;
         } else if let Some(missed) = self.log.may_log() {
             tracing::warn!(peer = %address, missed, "too many connections to the HTTP port, dropping one");
+        }
+    }
+
+    /// `None` for a silent client, which must not hold a permit.
+    async fn brief_turn(&self, stream: &TcpStream, address: IpAddr) -> Option<ConnectionPermit> {
+        let Ok(Ok(1..)) = timeout(BRIEF_REQUEST_MAX, stream.peek(&mut [0])).await else {
+            return None;
+        };
+        loop {
+            if let Some(permit) = self.brief.take(address) {
+                return Some(permit);
+            }
+            sleep(BRIEF_RETRY_INTERVAL).await;
         }
     }
 
@@ -163,6 +179,8 @@ impl Port {
         if let Err(error) = klamm_os::socket::limit_stalls(&stream, IDLE_MAX) {
             tracing::debug!(peer = %address, %error, "cannot set a timeout for stalled clients on this system");
         }
+        // A response in several writes would otherwise wait for the client's delayed acknowledgement.
+        let _ = stream.set_nodelay(true);
         let mut peer = Peer {
             address,
             certified: None,
@@ -171,7 +189,8 @@ impl Port {
         let Some(certificates) = self.certificates.clone() else {
             return self.converse(OrderlyStream::from(stream), peer, &stay).await;
         };
-        match self.secured(stream, address.ip(), certificates.config()).await {
+        let handshake = timeout(stay.handshake_max(), shake_hands(stream, certificates.config())).await;
+        match handshake.unwrap_or_else(|late| Err(late.into())) {
             Ok(stream) => {
                 match certified(&stream, &self.principal_mapping) {
                     Ok(principal) => peer.certified = principal,
@@ -191,19 +210,6 @@ impl Port {
         if let Some(missed) = self.log.may_log() {
             tracing::info!(%peer, %reason, missed, "refused a client certificate on the HTTP port");
         }
-    }
-
-    async fn secured(
-        &self,
-        stream: TcpStream,
-        address: IpAddr,
-        config: Arc<ServerConfig>,
-    ) -> io::Result<TlsStream<OrderlyStream>> {
-        // A silent client must not hold a permit.
-        timeout(HANDSHAKE_MAX, stream.peek(&mut [0])).await??;
-        let permit = self.handshakes.take(address);
-        let _permit = permit.ok_or_else(|| io::Error::other("too many clients are setting up TLS"))?;
-        timeout(HANDSHAKE_MAX, shake_hands(stream, config)).await?
     }
 
     /// Answers the requests of a connection, one after another.

@@ -1,11 +1,13 @@
 //! What somebody may do with the subjects of the schema registry: what the ACLs say about the topics whose
 //! records the schemas are for.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use klamm_broker::access::AccessMode;
 use klamm_kafka::{Access, Metrics, Resource};
+use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
+use klamm_metadata::config::SubjectTopics;
 use klamm_registry::Permits;
 
 use crate::Served;
@@ -16,25 +18,73 @@ pub(crate) struct SubjectPermits {
     pub person: Person,
 }
 
+impl SubjectPermits {
+    fn image(&self) -> Option<Arc<Image>> {
+        Some(self.served.node.get()?.image())
+    }
+
+    /// Neither counts nor logs a refusal, because another topic may grant the right.
+    fn permits(&self, image: &Image, operation: Operation, resource: Resource<'_>) -> bool {
+        static UNCOUNTED: LazyLock<Metrics> = LazyLock::new(Metrics::default);
+        let (settings, person) = (&self.served.security.access, &self.person);
+        settings.mode == AccessMode::On
+            && Access::of(settings, &UNCOUNTED, &person.principal, person.address, image).permits(operation, resource)
+    }
+
+    /// Whether the person has the right on a topic whose producers register this subject.
+    fn permits_any(&self, image: &Image, operation: Operation, topics: &SubjectTopics<'_>) -> bool {
+        let permits = |topic: &str| self.permits(image, operation, Resource::Topic(topic));
+        permits(topics.named)
+            || permits(topics.owner)
+            || (image.has_strict_schema_acls()
+                && topics.is_shared(image)
+                && topics.validating(image).into_iter().any(permits))
+    }
+
+    fn require(&self, operation: Operation, topic: &str) -> Result<(), String> {
+        let checked = self
+            .served
+            .check_person(&self.person, operation, Resource::Topic(topic));
+        checked.map_err(|_| format!("the operation {operation:?} on the topic '{topic}'"))
+    }
+}
+
 impl Permits for SubjectPermits {
     /// Whoever has logged in may read all schemas: consumers need them, and they hold no records.
     /// Anonymous clients may read the schemas of the topics that they may see.
     fn may_read(&self, subject: &str) -> bool {
-        // Lists ask about every subject, so a hidden subject is not counted as a refusal.
-        static UNCOUNTED: LazyLock<Metrics> = LazyLock::new(Metrics::default);
-        let (settings, person) = (&self.served.security.access, &self.person);
-        if person.has_logged_in || settings.mode != AccessMode::On {
+        if self.person.has_logged_in || self.served.security.access.mode != AccessMode::On {
             return true;
         }
-        self.served.node.get().is_some_and(|node| {
-            let access = Access::of(settings, &UNCOUNTED, &person.principal, person.address, &node.image());
-            access.is_visible(Resource::Topic(topic_of(subject)))
-        })
+        self.image()
+            .is_some_and(|image| self.permits_any(&image, Operation::Describe, &SubjectTopics::of(&image, subject)))
     }
 
     fn may_write(&self, subject: &str) -> bool {
-        let topic = Resource::Topic(topic_of(subject));
-        self.served.check_person(&self.person, Operation::Write, topic).is_ok()
+        self.image().is_some_and(|image| {
+            let topics = SubjectTopics::of(&image, subject);
+            self.permits_any(&image, Operation::Write, &topics) || self.require(Operation::Write, topics.owner).is_ok()
+        })
+    }
+
+    fn check_manage(&self, subject: &str, aliases: &[&str]) -> Result<(), String> {
+        let image = self.image().ok_or("a node that has started")?;
+        if !image.has_strict_schema_acls() {
+            return self.require(Operation::Write, SubjectTopics::of(&image, subject).named);
+        }
+        // This right includes changing the ACLs.
+        if self.permits(&image, Operation::Alter, Resource::Cluster) {
+            return Ok(());
+        }
+        for subject in std::iter::once(&subject).chain(aliases) {
+            // A shared subject needs the right on its own name too. Otherwise, anyone who can configure one topic could
+            // claim all shared subjects.
+            let topics = SubjectTopics::of(&image, subject);
+            for topic in topics.validating(&image).into_iter().chain([topics.owner]) {
+                self.require(Operation::AlterConfigs, topic)?;
+            }
+        }
+        Ok(())
     }
 
     fn may_configure(&self) -> bool {
@@ -45,19 +95,9 @@ impl Permits for SubjectPermits {
     }
 }
 
-/// The topic for whose keys or values a subject is. One of another kind counts as the topic of the same name.
-fn topic_of(subject: &str) -> &str {
-    // `:.context:` may stand before it.
-    let in_context = subject.strip_prefix(":.").and_then(|rest| rest.split_once(':'));
-    let subject = in_context.map_or(subject, |(_, subject)| subject);
-    let of_part = subject.strip_suffix("-key").or_else(|| subject.strip_suffix("-value"));
-    of_part.unwrap_or(subject)
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::Ipv4Addr;
-    use std::sync::Arc;
 
     use klamm_security::Principal;
 
@@ -99,7 +139,7 @@ mod tests {
             (":.", ":."),
             ("", ""),
         ] {
-            assert_eq!(topic_of(subject), topic, "{subject}");
+            assert_eq!(SubjectTopics::of(&Image::default(), subject).owner, topic, "{subject}");
         }
     }
 }

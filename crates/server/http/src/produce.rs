@@ -39,6 +39,7 @@ impl Producing {
         let proxy = Arc::new(Proxy::new(
             registry,
             budgets.http_produce_bytes,
+            served.security.producing.unwrap_or_default(),
             Arc::clone(&served.produce_metrics),
         ));
         let of_accounts = Arc::clone(&proxy);
@@ -71,7 +72,7 @@ impl Producing {
 
     async fn admit(&self, request: &Parts, peer: &Peer) -> Result<Call, Refusal> {
         let served = &self.served;
-        if !served.security.accepts_records {
+        if served.security.producing.is_none() {
             return Err(Refusal::ProduceOff);
         }
         if peer.is_brief {
@@ -113,6 +114,10 @@ impl<F: Send + Sync> Permits for Admitted<F> {
     /// An inline schema must not get around `http_schema_registry=false`.
     fn may_write(&self, subject: &str) -> bool {
         self.permits.served.security.has_registry && self.permits.may_write(subject)
+    }
+
+    fn check_manage(&self, subject: &str, aliases: &[&str]) -> Result<(), String> {
+        self.permits.check_manage(subject, aliases)
     }
 
     fn may_configure(&self) -> bool {

@@ -34,6 +34,8 @@ pub(crate) enum Refusal {
     NoBroker,
     #[error("the request is longer than {bytes_max} bytes")]
     TooLarge { bytes_max: usize },
+    #[error(transparent)]
+    Body(#[from] klamm_body::Error),
     #[error("timed out waiting for the rest of the request")]
     Slow,
     #[error("too many requests or connections from this address")]
@@ -87,6 +89,8 @@ impl Refusal {
                 StatusCode::SERVICE_UNAVAILABLE
             }
             Refusal::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
+            Refusal::Body(klamm_body::Error::UnsupportedEncoding(_)) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            Refusal::Body(_) => StatusCode::BAD_REQUEST,
             Refusal::Slow => StatusCode::REQUEST_TIMEOUT,
             Refusal::Failed => StatusCode::INTERNAL_SERVER_ERROR,
             Refusal::NoLogin | Refusal::WrongLogin => StatusCode::UNAUTHORIZED,
@@ -99,6 +103,7 @@ impl Refusal {
             | Refusal::OtherName(_)
             | Refusal::ReadOnly(_)
             | Refusal::ProduceOff
+            | Refusal::Body(_)
             | Refusal::TooLarge { .. } => ErrorCode::InvalidRequest,
             Refusal::UsersNotKnown | Refusal::NoBroker | Refusal::TooMany | Refusal::Busy => {
                 ErrorCode::BrokerNotAvailable

@@ -143,7 +143,7 @@ impl Shared {
         if is_read_only && self.area == Area::Registry && !only_reads_schemas(&request.method, request.uri.path()) {
             return Err(Refusal::ReadOnly("schemas can't be changed"));
         }
-        let (body, permit) = body::read(body, &self.large_bodies, peer.address.ip()).await?;
+        let (body, permit) = body::read(&request.headers, body, &self.large_bodies, peer.address.ip()).await?;
         // The registry has its own client.
         if self.area == Area::Console {
             match self.clients.of(person.requester()) {

@@ -64,7 +64,8 @@ pub struct Security {
     names: Names,
     pub(crate) console: HttpConsole,
     pub(crate) has_registry: bool,
-    pub(crate) accepts_records: bool,
+    /// `None` if the port accepts no records.
+    pub(crate) producing: Option<klamm_rest::Settings>,
     /// Whether clients of some listener must show who they are.
     has_strict_listener: bool,
     log: LogLimit,
@@ -89,6 +90,10 @@ impl Security {
             logins: Logins::new(config.http_plain_users(), metrics.clone()),
             metrics_are_open: config.http_metrics_open,
         });
+        let accepts_records = match config.http_produce {
+            HttpProduce::Auto => config.http_console == HttpConsole::On,
+            explicit => explicit == HttpProduce::On,
+        };
         Ok(Security {
             certificates: files.map(Certificates::of_server).transpose()?.map(Arc::new),
             principal_mapping: config.ssl_principal_mapping_rules.clone(),
@@ -98,10 +103,10 @@ impl Security {
             names: Names::of(config, machine),
             console: config.http_console,
             has_registry: config.http_schema_registry,
-            accepts_records: match config.http_produce {
-                HttpProduce::Auto => config.http_console == HttpConsole::On,
-                explicit => explicit == HttpProduce::On,
-            },
+            producing: accepts_records.then_some(klamm_rest::Settings {
+                timeout: Duration::from_millis(config.http_produce_timeout_ms),
+                fails_partial_success: config.http_produce_partial_status != 200,
+            }),
             // A node that is no broker can't know what the listeners of the others demand.
             has_strict_listener: config.has_strict_listener() || !config.has_role(Role::Broker),
             log: LogLimit::default(),

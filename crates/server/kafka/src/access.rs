@@ -19,6 +19,7 @@ use klamm_broker::access::{AccessMode, AccessSettings};
 use klamm_coordinator::call::Reader;
 use klamm_metadata::Image;
 use klamm_metadata::access::{AccessRules, Asker, CLUSTER_NAME, Operation, ResourceType, Verdict};
+use klamm_metadata::config::SCHEMAS_TOPIC;
 use klamm_security::Principal;
 use klamm_types::ErrorCode;
 
@@ -114,6 +115,7 @@ struct Limited<'a> {
     alias: Option<String>,
     host: IpAddr,
     rules: Arc<AccessRules>,
+    has_strict_schema_acls: bool,
 }
 
 impl Client {
@@ -155,6 +157,7 @@ impl<'a> Access<'a> {
             alias: principal.alias().map(|alias| format!("User:{alias}")),
             host: host.to_canonical(),
             rules: image.shared_access().clone(),
+            has_strict_schema_acls: image.has_strict_schema_acls(),
         });
         Access { limited }
     }
@@ -169,6 +172,16 @@ impl Access<'_> {
         match &self.limited {
             Some(limited) if !limited.may(operation, resource) && limited.refuse(operation, resource) => {
                 Err(resource.refusal())
+            }
+            // A record in this topic can delete or relax any subject, and a wildcard ACL for producers covers the topic.
+            Some(limited)
+                if limited.has_strict_schema_acls
+                    && matches!(
+                        (operation, resource),
+                        (Operation::Write, Resource::Topic(SCHEMAS_TOPIC))
+                    ) =>
+            {
+                self.check(Operation::AlterConfigs, resource)
             }
             _ => Ok(()),
         }

@@ -141,6 +141,11 @@ impl LocalNode for NodeBackend {
             .chain(self.clocks.full_controllers())
             .chain(crate::set_aside::entries(self.partitions.metrics()))
             .chain(crate::state_memory::entries(self.partitions.state_memory()))
+            .chain(crate::validation_gaps::entries(
+                &self.published.image(),
+                self.partitions.validation(),
+                self.config.authorization,
+            ))
             .collect()
     }
 

@@ -45,6 +45,7 @@ mod state_memory;
 mod status;
 mod storage_metrics;
 mod suspects;
+mod validation_gaps;
 pub mod violations;
 pub mod why;
 

@@ -54,6 +54,9 @@ pub struct Registered {
     pub id: u32,
     pub content: Content,
     pub deleted: bool,
+    /// The text has the [`klamm_serdes::MapStyle`] in which the schema was registered. Klamm up to 0.1.4 shortened every
+    /// map, so a version without this mark stands for both styles.
+    pub keeps_map_style: bool,
 }
 
 /// The settings of a subject with their names in JSON, also those that mean nothing here.
@@ -108,6 +111,8 @@ struct SchemaValue {
     content: Content,
     #[serde(default, deserialize_with = "or_default")]
     deleted: bool,
+    #[serde(default, rename = "klammKeepsMapStyle", skip_serializing_if = "std::ops::Not::not")]
+    keeps_map_style: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -174,6 +179,7 @@ impl Record {
                     id: registered.id,
                     content: registered.content.clone(),
                     deleted: registered.deleted,
+                    keeps_map_style: registered.keeps_map_style,
                 });
                 (key, value.map(|value| serde_json::to_vec(&value)))
             }
@@ -282,6 +288,7 @@ fn read_schema(value: &[u8]) -> Result<Registered, serde_json::Error> {
         id: value.id,
         content: value.content,
         deleted: value.deleted,
+        keeps_map_style: value.keeps_map_style,
     })
 }
 
@@ -354,6 +361,7 @@ mod tests {
         let subject: Arc<str> = "orders-value".into();
         let registered = Registered {
             id: 7,
+            keeps_map_style: false,
             content: Content {
                 schema_type: SchemaType::Json,
                 schema: r#"{"type":"string"}"#.to_owned(),

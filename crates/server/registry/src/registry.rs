@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use klamm_client::Client;
-use klamm_serdes::Schema;
+use klamm_serdes::{Schema, SchemaType};
+use klamm_validation::Contract;
 
 use crate::aside::aside;
 use crate::content::Guid;
@@ -91,6 +92,33 @@ impl Registry {
             Some(schema) => Ok(schema),
             None => self.compute(move |schemas| schemas.of(&state, &found)).await,
         }
+    }
+
+    pub(crate) async fn contract(&self, state: Arc<State>, found: Found) -> Result<Arc<Contract>, RegistryError> {
+        match self.schemas.remembered_contract(&state, &found) {
+            Some(contract) => Ok(contract),
+            None => self.compute(move |schemas| schemas.contract(&state, &found)).await,
+        }
+    }
+
+    /// What payload validation cannot enforce in a version that was just registered. Serialisers show no warnings, so
+    /// those of a version that was absent `before` are also logged.
+    pub(crate) async fn warnings(&self, before: &State, found: &Found) -> Vec<String> {
+        if found.version.content.schema_type != SchemaType::Json {
+            return Vec::new();
+        }
+        let warnings: Vec<String> = match self.contract(self.log.known(), found.clone()).await {
+            Ok(contract) => contract
+                .omissions()
+                .iter()
+                .map(|part| format!("not enforced by payload validation: {part}"))
+                .collect(),
+            Err(error) => vec![format!("payload validation cannot use this schema: {error}")],
+        };
+        if !warnings.is_empty() && before.version(&found.subject, found.number).is_none() {
+            tracing::info!(subject = ?found.subject, version = found.number, ?warnings, "registered a schema with warnings");
+        }
+        warnings
     }
 
     /// For what may take a while, so that other requests go on.

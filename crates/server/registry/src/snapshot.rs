@@ -60,6 +60,16 @@ impl Snapshot for View {
             .has_subject(&self.state.aliased(subject), Filter::WithDeleted)
     }
 
+    fn has_live_subject(&self, pattern: &str) -> bool {
+        match pattern.strip_suffix('*') {
+            Some(prefix) => self
+                .state
+                .subjects(prefix, Filter::Present)
+                .any(|subject| !subject.ends_with("-key") && !subject.ends_with("-value")),
+            None => self.state.has_subject(&self.state.aliased(pattern), Filter::Present),
+        }
+    }
+
     fn membership(&self, subject: &str, id: SchemaId) -> Option<Membership> {
         // A JSON Schema's title must not select another context, where the id means another schema.
         if subject::split(subject).0 != DEFAULT_CONTEXT {

@@ -44,10 +44,7 @@ impl Registry {
         Box::pin(async move {
             let (state, found) = self.select_or_register(subject, selector, permits).await?;
             let (id, subject, version) = (found.version.id, found.subject.clone(), found.number);
-            let contract = match self.schemas.remembered_contract(&state, &found) {
-                Some(contract) => contract,
-                None => self.compute(move |schemas| schemas.contract(&state, &found)).await?,
-            };
+            let contract = self.contract(state, found).await?;
             Ok(WriterSchema {
                 id,
                 subject,
@@ -79,6 +76,7 @@ impl Registry {
                 let found = self
                     .register(state.aliased(subject), wanted(*kind, text), permits)
                     .await?;
+                self.warnings(&state, &found).await;
                 Ok((self.log.known(), found))
             }
             (selected, _) => Ok((state, selected?)),

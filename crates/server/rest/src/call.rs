@@ -3,20 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_broker::memory::{Budget, Hold};
+use klamm_broker::memory::Budget;
 use klamm_client::admin::TopicDescription;
 use klamm_client::{Client, Cluster, Delivery, DeliveryFuture, ErrorCode, Producer, ProducerRecord};
 use klamm_metadata::Image;
 use klamm_registry::{Permits, Registry};
-use tokio::time::timeout;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::error::{Error, NOT_AUTHORIZED, OVERLOADED, RETRIABLE, UNKNOWN_TOPIC};
-use crate::limits::{DELIVERY_TIMEOUT, Limits, MEMORY_TIMEOUT, METADATA_TIMEOUT};
+use crate::error::{Error, NOT_AUTHORIZED, RETRIABLE, UNKNOWN_TOPIC};
+use crate::limits::{Limits, METADATA_TIMEOUT};
+use crate::memory::TURN_MAX;
 use crate::metrics::Metrics;
+use crate::partitions::Sticky;
 
-/// Without a time limit, a caller with few keyless records would use a single partition for hours.
-const STICKY_TIME_MAX: Duration = Duration::from_millis(10);
-const REFRESH_BACKOFF: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// An authenticated caller, as the node sees it now.
 pub trait Caller: Permits {
@@ -29,19 +30,29 @@ pub trait Caller: Permits {
     fn cluster_id(&self) -> String;
 }
 
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Settings {
+    /// How long a request waits for memory, and how long a lookup or a record is retried.
+    pub timeout: Duration,
+    /// Whether v2 answers 503 although some records were stored.
+    pub fails_partial_success: bool,
+}
+
 /// The state that all callers share.
 pub struct Proxy {
     pub(crate) registry: Arc<Registry>,
     pub(crate) limits: Limits,
-    memory: Budget,
-    metrics: Arc<Metrics>,
+    pub(crate) settings: Settings,
+    pub(crate) memory: Budget,
+    pub(crate) metrics: Arc<Metrics>,
 }
 
 /// The state that all requests of one caller share. A producer per request would flood the brokers' producer state.
 pub struct Account {
     pub(crate) client: Client,
     producer: Producer,
-    memory: Budget,
+    pub(crate) memory: Budget,
+    pub(crate) sticky: Mutex<Sticky>,
 }
 
 #[derive(Clone)]
@@ -53,12 +64,13 @@ pub struct Call {
 
 impl Proxy {
     /// `memory_bytes` must be at least 1 MiB.
-    pub fn new(registry: Arc<Registry>, memory_bytes: usize, metrics: Arc<Metrics>) -> Proxy {
+    pub fn new(registry: Arc<Registry>, memory_bytes: usize, settings: Settings, metrics: Arc<Metrics>) -> Proxy {
         let limits = Limits::within(memory_bytes);
         Proxy {
             registry,
             limits,
-            memory: Budget::new(limits.shared_bytes, MEMORY_TIMEOUT),
+            settings,
+            memory: Budget::new(limits.shared_bytes, TURN_MAX),
             metrics,
         }
     }
@@ -70,42 +82,18 @@ impl Proxy {
     pub fn account(&self, client: Client) -> Account {
         let producer = client
             .producer_builder()
-            .request_size_max(self.limits.request_bytes)
+            .request_size_max(self.limits.record_bytes)
             .buffer_memory(self.limits.caller_bytes)
             .max_block(METADATA_TIMEOUT)
-            .delivery_timeout(DELIVERY_TIMEOUT)
-            .sticky_time_max(STICKY_TIME_MAX)
+            .delivery_timeout(self.settings.timeout)
+            .wait_out_throttling(true)
             .resend_valid_records(true);
         Account {
             producer: producer.build().expect("the limits fit each other"),
             client,
-            memory: Budget::new(self.limits.caller_bytes, MEMORY_TIMEOUT),
+            memory: Budget::new(self.limits.caller_bytes, TURN_MAX),
+            sticky: Mutex::new(Sticky::random()),
         }
-    }
-}
-
-/// Memory from the caller's share and from the node's budget.
-pub struct Reservation {
-    holds: [Hold; 2],
-    metrics: Arc<Metrics>,
-}
-
-impl Reservation {
-    pub async fn grow_to(&mut self, bytes: usize) -> Result<(), Error> {
-        for hold in &mut self.holds {
-            if !hold.try_grow_to(bytes) && hold.grow_to(bytes).await.is_err() {
-                self.metrics.overloaded.add(1);
-                return Err(Error::new(
-                    OVERLOADED,
-                    "too many records are waiting to be written; try again later",
-                ));
-            }
-        }
-        Ok(())
-    }
-
-    pub fn shrink_to(&mut self, bytes: usize) {
-        self.holds.iter_mut().for_each(|hold| hold.shrink_to(bytes));
     }
 }
 
@@ -113,10 +101,17 @@ impl Reservation {
 pub type Sent = Result<DeliveryFuture, Error>;
 
 impl Call {
-    pub(crate) fn reservation(&self) -> Reservation {
-        Reservation {
-            holds: [self.account.memory.hold(), self.proxy.memory.hold()],
-            metrics: Arc::clone(&self.proxy.metrics),
+    /// Repeats a lookup while its failure may pass, until the timeout.
+    pub(crate) async fn retrying<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let deadline = Instant::now() + self.proxy.settings.timeout;
+        loop {
+            match attempt().await {
+                Err(error) if error.code == RETRIABLE && Instant::now() < deadline => sleep(RETRY_BACKOFF).await,
+                result => return result,
+            }
         }
     }
 
@@ -151,6 +146,10 @@ impl Call {
     /// Waits until the producer knows the topic, and returns its partition count. Like any producer's, this lookup creates
     /// the topic if the cluster allows that.
     pub(crate) async fn partition_count(&self, topic: &str) -> Result<i32, Error> {
+        self.retrying(|| self.look_up_topic(topic)).await
+    }
+
+    async fn look_up_topic(&self, topic: &str) -> Result<i32, Error> {
         let (client, image) = (&self.account.client, self.caller.image());
         let current = || {
             self.caller
@@ -170,7 +169,7 @@ impl Call {
                     // The topic has grown or was deleted. Keys must go where other nodes send them.
                     Some(_) => {
                         client.refresh();
-                        tokio::time::sleep(REFRESH_BACKOFF).await;
+                        sleep(RETRY_BACKOFF).await;
                     }
                 }
             }
@@ -198,31 +197,5 @@ impl Call {
         };
         counter.add(1);
         outcome
-    }
-
-    /// Writes the records in order. The task outlives a caller that disconnects, so the producer's copies stay within `memory`.
-    pub(crate) async fn write(
-        self,
-        records: Vec<ProducerRecord>,
-        memory: Reservation,
-    ) -> Result<(Vec<Result<Delivery, Error>>, Reservation), Error> {
-        let task = tokio::spawn(async move {
-            let mut all: Vec<Sent> = Vec::with_capacity(records.len());
-            for record in records {
-                let sent = match all.last() {
-                    // Each further record would wait for the same timeout.
-                    Some(Err(error)) if error.code == RETRIABLE => Err(error.clone()),
-                    _ => self.send(record).await,
-                };
-                all.push(sent);
-            }
-            let mut outcomes = Vec::with_capacity(all.len());
-            for sent in all {
-                outcomes.push(self.delivery(sent).await);
-            }
-            (outcomes, memory)
-        });
-        task.await
-            .map_err(|_| Error::new(RETRIABLE, "the node is stopping; the records may have been written"))
     }
 }

@@ -7,18 +7,18 @@ use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
-use klamm_client::ProducerRecord;
+use klamm_client::{Header, ProducerRecord};
+use klamm_metadata::config::RecordPart;
 use klamm_registry::{Selector, WriterSchema};
 use klamm_serdes::json_text::{compact, has_more_values};
 use klamm_serdes::{Meter, SchemaType, Stop, prefix};
-use klamm_validation::Effort;
+use klamm_validation::{Effort, header_of};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::Call;
-use crate::call::Reservation;
 use crate::error::{BAD_REQUEST, BAD_SCHEMA, DATA_MISMATCH, Error, RETRIABLE};
-use crate::limits::{ENCODING_TIMEOUT, Limits, VALIDATION_TIMEOUT, cost};
+use crate::limits::{ENCODING_TIMEOUT, Limits, Size, VALIDATION_TIMEOUT};
 
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
@@ -69,11 +69,14 @@ impl Encoder {
         selector: &Selector,
         expected: Option<Format>,
     ) -> Result<Encoder, Error> {
-        let schema = call
-            .proxy
-            .registry
-            .writer_schema(subject, selector, &*call.caller)
-            .await?;
+        let select = || async {
+            Ok(call
+                .proxy
+                .registry
+                .writer_schema(subject, selector, &*call.caller)
+                .await?)
+        };
+        let schema = call.retrying(select).await?;
         let kind = schema.contract.schema().kind();
         let format = match kind {
             SchemaType::Avro => Format::Avro,
@@ -113,6 +116,27 @@ impl Encoder {
         };
         Ok(Some(bytes.into()))
     }
+
+    /// Moves the prefix of an encoded part into the record's schema headers, if it has any. Readers prefer such a header,
+    /// and would take the prefix for a part of the payload.
+    pub fn keep_header_framing(&self, part: RecordPart, encoded: &mut Bytes, headers: &mut [Header]) {
+        let payload_length = self.schema.as_ref().and_then(|writer| {
+            let (_, payload) = writer.contract.schema().split_indexes(prefix::read(encoded)?.1).ok()?;
+            Some(payload.len())
+        });
+        let Some(payload_length) = payload_length else { return };
+        let mut prefix = None;
+        for header in headers
+            .iter_mut()
+            .filter(|header| header.key == header_of(part).as_bytes())
+        {
+            header.value = Some(
+                prefix
+                    .get_or_insert_with(|| encoded.split_to(encoded.len() - payload_length))
+                    .clone(),
+            );
+        }
+    }
 }
 
 pub fn inline_schema(kind: SchemaType, text: &str) -> Result<Selector, Error> {
@@ -146,9 +170,7 @@ fn with_schema(writer: &WriterSchema, json: &str, limits: &Limits) -> Result<Vec
         )
     };
     let schema = writer.contract.schema();
-    let payload = schema
-        .from_standard_json(json, limits.request_bytes)
-        .map_err(mismatch)?;
+    let payload = schema.from_standard_json(json, limits.record_bytes).map_err(mismatch)?;
     if schema.kind() == SchemaType::Json {
         let deadline = Instant::now() + VALIDATION_TIMEOUT;
         let is_late = || Instant::now() > deadline;
@@ -170,58 +192,67 @@ fn too_slow(limit: Duration) -> Error {
 
 /// Accounts for the records of one request while they are encoded. A schema's defaults can make them larger than the body.
 pub struct Tally {
-    limits: Limits,
-    bytes: usize,
-    items: usize,
+    pub total: Size,
+    limit: Size,
+    pacer: Pacer,
     begun: Instant,
-    yielded: Instant,
 }
 
 impl Tally {
-    pub fn new(limits: Limits) -> Tally {
-        let now = Instant::now();
+    pub fn new(limit: Size) -> Tally {
         Tally {
-            limits,
-            bytes: 0,
-            items: 0,
-            begun: now,
-            yielded: now,
+            total: Size::default(),
+            limit,
+            pacer: Pacer::start(),
+            begun: Instant::now(),
         }
     }
 
-    pub fn cost(&self) -> usize {
-        cost(self.bytes, self.items)
+    pub fn for_v3(limits: Limits) -> Tally {
+        Tally::new(Size {
+            bytes: limits.record_bytes,
+            items: limits.items,
+        })
     }
 
-    pub async fn add(&mut self, record: &ProducerRecord, memory: &mut Reservation) -> Result<(), Error> {
-        let size = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
-        let headers = record
-            .headers
-            .iter()
-            .map(|header| header.key.len() + size(&header.value));
-        self.bytes += size(&record.key) + size(&record.value) + headers.sum::<usize>();
-        self.items += 1 + record.headers.len();
-        if self.bytes > self.limits.request_bytes {
-            return Err(Error::too_large(
-                "the encoded request",
-                self.limits.request_bytes,
-                "bytes",
-            ));
+    pub async fn add(&mut self, record: &ProducerRecord) -> Result<(), Error> {
+        let size = Size::of(record);
+        self.total.bytes += size.bytes;
+        self.total.items += size.items;
+        if self.total.bytes > self.limit.bytes {
+            return Err(Error::too_large("the encoded request", self.limit.bytes, "bytes"));
         }
-        if self.items > self.limits.items {
-            return Err(Error::too_large(
-                "the request",
-                self.limits.items,
-                "records and headers",
-            ));
+        if self.total.items > self.limit.items {
+            return Err(Error::too_large("the request", self.limit.items, "records and headers"));
         }
+        self.pacer.step().await;
+        Ok(())
+    }
+
+    pub fn check_time(&self) -> Result<(), Error> {
+        if self.pacer.yielded - self.begun > ENCODING_TIMEOUT {
+            return Err(too_slow(ENCODING_TIMEOUT));
+        }
+        Ok(())
+    }
+}
+
+/// Lets other requests run during a long loop.
+pub struct Pacer {
+    yielded: Instant,
+}
+
+impl Pacer {
+    pub fn start() -> Pacer {
+        Pacer {
+            yielded: Instant::now(),
+        }
+    }
+
+    pub async fn step(&mut self) {
         if self.yielded.elapsed() > YIELD_AFTER {
             tokio::task::yield_now().await;
             self.yielded = Instant::now();
-            if self.yielded - self.begun > ENCODING_TIMEOUT {
-                return Err(too_slow(ENCODING_TIMEOUT));
-            }
         }
-        memory.grow_to(self.cost()).await
     }
 }

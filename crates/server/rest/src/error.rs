@@ -34,6 +34,9 @@ pub struct Error {
     #[serde(rename = "error_code")]
     pub code: u32,
     pub message: String,
+    /// The producer has retried the record until its deadline.
+    #[serde(skip)]
+    pub is_timeout: bool,
 }
 
 impl Error {
@@ -41,6 +44,7 @@ impl Error {
         Error {
             code,
             message: shortened(message.into()),
+            is_timeout: false,
         }
     }
 
@@ -81,14 +85,14 @@ impl Error {
     }
 }
 
-impl From<serde_json::Error> for Error {
-    fn from(error: serde_json::Error) -> Error {
-        let text = error.to_string();
-        let is_about_fields = text.starts_with("unknown field") || text.starts_with("missing field");
-        Error::new(
-            if is_about_fields { INVALID } else { BAD_REQUEST },
-            format!("invalid request: {text}"),
-        )
+impl From<klamm_body::Error> for Error {
+    fn from(error: klamm_body::Error) -> Error {
+        let code = match error {
+            klamm_body::Error::UnsupportedEncoding(_) => WRONG_MEDIA_TYPE,
+            klamm_body::Error::Fields(_) => INVALID,
+            _ => BAD_REQUEST,
+        };
+        Error::new(code, error.to_string())
     }
 }
 
@@ -110,7 +114,10 @@ impl From<ProduceError> for Error {
         if error.may_have_had_effect() && !matches!(error, ProduceError::EarlierBatchFailed) {
             text.push_str("; the record may have been written");
         }
-        Error::of_kafka(code, error.is_retriable(), text)
+        Error {
+            is_timeout: matches!(error, ProduceError::TimedOut { .. }),
+            ..Error::of_kafka(code, error.is_retriable(), text)
+        }
     }
 }
 

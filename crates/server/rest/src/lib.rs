@@ -12,13 +12,17 @@ mod encoding;
 mod error;
 mod limits;
 mod media;
+mod memory;
 mod metadata;
 pub mod metrics;
+mod partitions;
+mod pipeline;
 mod route;
 mod subjects;
 mod v2;
 mod v3;
 
-pub use call::{Account, Call, Caller, Proxy};
+pub use body::DecodedBody;
+pub use call::{Account, Call, Caller, Proxy, Settings};
 pub use klamm_validation::STACK_BYTES;
 pub use route::is_route;

@@ -6,21 +6,17 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::Serialize;
 
-use crate::call::Reservation;
 use crate::encoding::Format;
 use crate::error::{Error, NOT_ACCEPTABLE, WRONG_MEDIA_TYPE};
+use crate::memory::Reservation;
 
 pub const JSON: &str = "application/json";
 const V2: &str = "application/vnd.kafka.v2+json";
 
-/// The format of the keys and values in a v2 request.
+/// The format of the keys and values in a v2 request. `application/json` names none, and `"test"` is valid base64.
 pub fn format(headers: &HeaderMap) -> Result<Format, Error> {
     let given = content_type(headers);
-    let format = match given.as_str() {
-        JSON | "application/octet-stream" => Some(Format::Binary),
-        other => embedded_format(other),
-    };
-    format.ok_or_else(|| {
+    embedded_format(&given).ok_or_else(|| {
         unsupported(
             &given,
             "application/vnd.kafka.FORMAT.v2+json, with json, binary, avro, jsonschema or protobuf as the FORMAT",
@@ -102,7 +98,11 @@ pub fn respond(status: StatusCode, body: &impl Serialize, mut memory: Option<Res
     if let Some(memory) = &mut memory {
         memory.shrink_to(bytes.capacity());
     }
-    let mut response = (status, Bytes::from_owner(Held(bytes, memory))).into_response();
+    with_status(status, Bytes::from_owner(Held(bytes, memory)))
+}
+
+pub fn with_status(status: StatusCode, body: impl IntoResponse) -> Response {
+    let mut response = (status, body).into_response();
     if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
         response
             .headers_mut()

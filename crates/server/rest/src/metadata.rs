@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::error::Error;
-use crate::limits::cost;
+use crate::limits::Size;
 use crate::{Call, media};
 
 #[derive(Clone, Copy)]
@@ -60,10 +60,12 @@ pub async fn answer(call: &Call, query: Query<'_>) -> Result<Response, Error> {
             image.topic_by_name(name).map_or(0, |topic| topic.partitions.len())
         }
     };
-    let mut memory = call.reservation();
-    memory
-        .grow_to(cost(0, described).min(call.proxy.limits.caller_bytes / 2))
-        .await?;
+    let cost = Size {
+        bytes: 0,
+        items: described,
+    }
+    .cost();
+    let memory = call.reserve(cost.min(call.proxy.limits.caller_bytes / 2)).await?;
     let answer = match query {
         Query::Brokers => {
             let alive = image.brokers().keys().filter(|id| image.is_alive(**id));

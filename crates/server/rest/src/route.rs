@@ -82,8 +82,8 @@ impl Call {
                 media::require_json(request.headers())?;
                 let writer = v3::Writer::open(self, cluster, topic).await?;
                 return match *action {
-                    "records" => Ok(v3::stream(writer, request).await),
-                    _ => v3::batch(writer, request.into_body()).await,
+                    "records" => v3::stream(writer, request).await,
+                    _ => v3::batch(writer, request).await,
                 };
             }
             _ => return Err(no_route()),

@@ -30,7 +30,10 @@ pub async fn derive(
         return Ok(subject);
     }
     let schema = match selector {
-        Selector::Id(id) => Some(call.proxy.registry.schema(*id).await?),
+        Selector::Id(id) => Some(
+            call.retrying(|| async { Ok(call.proxy.registry.schema(*id).await?) })
+                .await?,
+        ),
         Selector::Text(kind, text) => Some(
             Schema::parse_stored(*kind, text, &[])
                 .map_err(|error| Error::new(BAD_SCHEMA, format!("Invalid schema: {error}")))?,

@@ -19,7 +19,7 @@ use std::ops::Index;
 use indexmap::{IndexMap, IndexSet};
 
 use crate::json::{Object, Value};
-use crate::{Meter, PayloadError, Reference, SchemaError};
+use crate::{Meter, PayloadError, Reference, SchemaError, varint};
 use logical::Logical;
 
 /// How deep types, or the values of a payload, may be nested.
@@ -59,7 +59,15 @@ impl AvroSchema {
     }
 
     pub fn to_json(&self, payload: &[u8]) -> Result<String, PayloadError> {
-        read::read(&self.types, payload)
+        match read::read(&self.types, payload) {
+            Err(_) if self.types.is_raw_bytes() => {
+                let mut with_length = Vec::new();
+                varint::write(payload.len() as i64, &mut with_length);
+                with_length.extend(payload);
+                read::read(&self.types, &with_length)
+            }
+            result => result,
+        }
     }
 
     pub fn from_json(&self, json: &str) -> Result<Vec<u8>, PayloadError> {
@@ -75,7 +83,8 @@ impl AvroSchema {
     }
 
     pub fn record_name(&self) -> Option<String> {
-        Some(self.types[self.types.root].kind.named()?.name.full())
+        let kind = &self.types[self.types.root].kind;
+        (!matches!(kind, Kind::Union(_))).then(|| kind.branch_name())
     }
 }
 

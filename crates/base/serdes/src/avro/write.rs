@@ -1,6 +1,8 @@
 //! JSON as a payload. A value of a union may stand alone or as `{"name of the branch": value}`, and a field with a default
 //! may be left out.
 
+use std::collections::HashSet;
+
 use super::logical::{Logical, read_decimal};
 use super::{DEPTH_MAX, Field, Fixed, Kind, Record, Type, TypeId, Types, Union};
 use crate::json::{self, Dialect, Value, quoted};
@@ -73,17 +75,17 @@ impl Writer<'_> {
             (Kind::Null, Value::Null) => {}
             (Kind::Boolean, Value::Bool(value)) => self.out.push(u8::from(*value)),
             (Kind::Int, _) => {
-                let number = integer(found, json)?;
+                let number = self.integer(found, json)?;
                 if i32::try_from(number).is_err() {
                     return Err(Trouble::new(format!("{number} is too large for an int")));
                 }
                 varint::write(number, &mut self.out);
             }
             (Kind::Long, _) => {
-                let number = integer(found, json)?;
+                let number = self.integer(found, json)?;
                 varint::write(number, &mut self.out);
             }
-            (Kind::Float, _) => self.out.extend((fraction(json)? as f32).to_le_bytes()),
+            (Kind::Float, _) => self.out.extend(float(json)?.to_le_bytes()),
             (Kind::Double, _) => self.out.extend(fraction(json)?.to_le_bytes()),
             (Kind::Bytes, _) => {
                 let bytes = binary(logical, json)?;
@@ -121,13 +123,43 @@ impl Writer<'_> {
         Ok(())
     }
 
+    /// Some languages write whole numbers as `1.0` or `1e3`. Outside the standard encoding, that form selects a union's
+    /// floating-point branch.
+    fn integer(&self, found: &Type, json: &Value) -> Result<i64, Trouble> {
+        integer(found, json).or_else(|trouble| match json {
+            Value::Number(digits) if self.is_standard && !self.in_default => whole_number(digits).ok_or(trouble),
+            _ => Err(trouble),
+        })
+    }
+
     fn record(&mut self, record: &Record, object: &json::Object) -> Result<(), Trouble> {
-        if let Some(name) = object.keys().find(|name| !record.fields.contains_key(*name)) {
-            return Err(Trouble::new(format!("the record has no field {}", quoted(name))));
+        let given = |name: &str, field: &Field| {
+            let mut aliases = field.aliases.iter().filter(|alias| !record.fields.contains_key(*alias));
+            object
+                .get_key_value(name)
+                .or_else(|| aliases.find_map(|alias| object.get_key_value(alias)))
+        };
+        if object.keys().any(|name| !record.fields.contains_key(name)) {
+            self.steps += record
+                .fields
+                .values()
+                .map(|field| 1 + field.aliases.len())
+                .sum::<usize>();
+            let used = record
+                .fields
+                .iter()
+                .filter_map(|(name, field)| Some(given(name, field)?.0));
+            let used: HashSet<&String> = used.collect();
+            // Java's decoder skips further fields too. Beside a missing field, a further one is probably its misspelling.
+            let skips = self.is_standard && used.len() == record.fields.len();
+            if let Some(name) = object.keys().find(|name| !skips && !used.contains(name)) {
+                return Err(Trouble::new(format!("the record has no field {}", quoted(name))));
+            }
         }
         for (name, field) in &record.fields {
-            let result = match object.get(name) {
-                Some(value) => self.value(field.type_id, value),
+            self.steps += field.aliases.len();
+            let result = match given(name, field) {
+                Some((_, value)) => self.value(field.type_id, value),
                 None => self.default(field),
             };
             result.map_err(|trouble| trouble.in_field(name))?;
@@ -231,9 +263,38 @@ fn integer(found: &Type, json: &Value) -> Result<i64, Trouble> {
     }
 }
 
+/// The exact value of a JSON number with a fraction or an exponent.
+fn whole_number(text: &str) -> Option<i64> {
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let fraction = fraction.trim_end_matches('0');
+    let digits: i64 = format!("{whole}{fraction}").parse().ok()?;
+    let exponent = exponent
+        .parse::<i32>()
+        .ok()?
+        .checked_sub(fraction.len().try_into().ok()?)?;
+    let factor = 10i64.checked_pow(exponent.unsigned_abs())?;
+    if exponent < 0 {
+        (digits % factor == 0).then_some(digits / factor)
+    } else {
+        digits.checked_mul(factor)
+    }
+}
+
+fn float(json: &Value) -> Result<f32, Trouble> {
+    let wide = fraction(json)?;
+    if wide.is_finite() && (wide as f32).is_infinite() {
+        return Err(Trouble::new(format!("{wide:e} is too large for a float")));
+    }
+    Ok(wide as f32)
+}
+
 fn fraction(json: &Value) -> Result<f64, Trouble> {
     match json {
-        Value::Number(digits) => Ok(digits.parse().unwrap_or(f64::NAN)),
+        Value::Number(digits) => {
+            let finite = digits.parse().ok().filter(|number: &f64| number.is_finite());
+            finite.ok_or_else(|| Trouble::new(format!("{} is too large for a double", quoted(digits))))
+        }
         Value::String(text) => match text.as_str() {
             "NaN" => Ok(f64::NAN),
             "Infinity" => Ok(f64::INFINITY),

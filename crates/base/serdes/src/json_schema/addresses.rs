@@ -1,9 +1,10 @@
 //! Finds what a `$ref` leads to. Nothing is fetched: schemas at other addresses come as references.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use percent_encoding::percent_decode_str;
 
+use super::constraints::{Holds, holds};
 use crate::SchemaError;
 use crate::json::{Value, quoted};
 
@@ -18,6 +19,10 @@ pub struct ScopedSchema<'a> {
 }
 
 impl<'a> ScopedSchema<'a> {
+    pub fn is_meta_schema(self) -> bool {
+        std::ptr::eq(self.value, &ANYTHING)
+    }
+
     pub fn inside(self, value: &'a Value) -> ScopedSchema<'a> {
         ScopedSchema {
             value,
@@ -32,6 +37,8 @@ struct Resource<'a> {
     address: String,
     /// The resource of the whole document.
     document: usize,
+    /// The enclosing resource, or this one for a whole document.
+    outer: usize,
     anchors: HashMap<&'a str, &'a Value>,
 }
 
@@ -40,6 +47,8 @@ pub struct Addresses<'a> {
     by_address: HashMap<String, usize>,
     /// The resources that begin inside others.
     by_value: HashMap<*const Value, usize>,
+    /// The documents whose name was given twice.
+    ambiguous: HashSet<usize>,
 }
 
 impl<'a> Addresses<'a> {
@@ -48,11 +57,18 @@ impl<'a> Addresses<'a> {
             resources: Vec::new(),
             by_address: HashMap::new(),
             by_value: HashMap::new(),
+            ambiguous: HashSet::new(),
         };
         addresses.add_document(main, "");
         let base = addresses.resources[0].address.clone();
+        let mut by_name = HashMap::new();
         for (name, value) in references {
             let index = addresses.resources.len();
+            let first = *by_name.entry(name).or_insert(index);
+            if first != index {
+                addresses.ambiguous.insert(first);
+                continue;
+            }
             addresses.add_document(value, &join(&base, name));
             addresses.by_address.insert(join("", name), index);
         }
@@ -64,6 +80,31 @@ impl<'a> Addresses<'a> {
             value: self.resources[0].root,
             resource: 0,
         }
+    }
+
+    /// The `$schema` of the schema's resource, or else of its document, or else of the main document.
+    pub fn dialect(&self, scoped: ScopedSchema<'a>) -> Option<&'a str> {
+        let scopes = [scoped.resource, self.resources[scoped.resource].document, 0];
+        scopes
+            .into_iter()
+            .find_map(|scope| text(self.resources[scope].root, "$schema"))
+    }
+
+    pub fn is_ambiguous(&self, scoped: ScopedSchema<'a>) -> bool {
+        self.ambiguous.contains(&self.resources[scoped.resource].document)
+    }
+
+    /// The same schema, as if it had no `$id`.
+    pub fn without_id(&self, scoped: ScopedSchema<'a>) -> ScopedSchema<'a> {
+        let own = self.by_value.get(&std::ptr::from_ref(scoped.value));
+        ScopedSchema {
+            value: scoped.value,
+            resource: own.map_or(scoped.resource, |&own| self.resources[own].outer),
+        }
+    }
+
+    pub fn has_several_resources(&self) -> bool {
+        self.resources.len() > 1
     }
 
     /// The same schema. If the schema begins a resource of its own, that resource becomes its scope.
@@ -150,49 +191,67 @@ impl<'a> Addresses<'a> {
             .find_map(|name| text(root, name))
             .filter(|id| !id.starts_with('#'));
         let address = id.map_or_else(|| address.to_owned(), |id| join(address, id));
-        self.add_resource(root, &address, document);
-        self.scan(root, document);
+        self.add_resource(root, &address, document, document);
+        let mut later = vec![(root, document)];
+        while let Some((value, resource)) = later.pop() {
+            self.scan(value, resource, &mut later);
+        }
     }
 
-    fn add_resource(&mut self, root: &'a Value, address: &str, document: usize) {
+    fn add_resource(&mut self, root: &'a Value, address: &str, document: usize, outer: usize) {
         let address = address.trim_end_matches('#').to_owned();
         self.by_address.entry(address.clone()).or_insert(self.resources.len());
         self.resources.push(Resource {
             root,
             address,
             document,
+            outer,
             anchors: HashMap::new(),
         });
     }
 
     /// Looks for addresses and anchors. JSON is never nested deeply.
-    fn scan(&mut self, value: &'a Value, outer: usize) {
-        let mut resource = outer;
-        let inner: Vec<&Value> = match value {
+    ///
+    /// The first use of a name wins. Values that may be mere data, as in `enum`, are therefore left for `later`.
+    fn scan(&mut self, value: &'a Value, outer: usize, later: &mut Vec<(&'a Value, usize)>) {
+        match value {
+            Value::Array(items) => items.iter().for_each(|item| self.scan(item, outer, later)),
             Value::Object(object) => {
-                let id = text(value, "$id");
-                if let Some(anchor) = id.and_then(|id| id.strip_prefix('#')) {
-                    self.resources[resource].anchors.insert(anchor, value);
-                } else if let Some(id) = id.filter(|_| !std::ptr::eq(value, self.resources[outer].root)) {
-                    let Resource { address, document, .. } = &self.resources[outer];
-                    let (address, document) = (join(address, id), *document);
-                    resource = self.resources.len();
-                    self.add_resource(value, &address, document);
-                    self.by_value.insert(value, resource);
-                }
-                for name in ["$anchor", "$dynamicAnchor"] {
-                    if let Some(anchor) = text(value, name) {
-                        self.resources[resource].anchors.insert(anchor, value);
+                let resource = self.add_names(value, outer);
+                for (keyword, member) in object {
+                    match (holds(keyword), member) {
+                        (Holds::NamedSchemas, Value::Object(named)) => {
+                            named.values().for_each(|schema| self.scan(schema, resource, later));
+                        }
+                        (Holds::Schemas, _) => self.scan(member, resource, later),
+                        _ => later.push((member, resource)),
                     }
                 }
-                object.values().collect()
             }
-            Value::Array(items) => items.iter().collect(),
-            _ => return,
-        };
-        for value in inner {
-            self.scan(value, resource);
+            _ => {}
         }
+    }
+
+    /// Returns the schema's resource.
+    fn add_names(&mut self, schema: &'a Value, outer: usize) -> usize {
+        let mut resource = outer;
+        let id = text(schema, "$id");
+        if let Some(id) = id.filter(|id| !id.starts_with('#') && !std::ptr::eq(schema, self.resources[outer].root)) {
+            let Resource { address, document, .. } = &self.resources[outer];
+            let (address, document) = (join(address, id), *document);
+            resource = self.resources.len();
+            self.add_resource(schema, &address, document, outer);
+            self.by_value.insert(schema, resource);
+        }
+        let anchors = [
+            id.and_then(|id| id.strip_prefix('#')),
+            text(schema, "$anchor"),
+            text(schema, "$dynamicAnchor"),
+        ];
+        for anchor in anchors.into_iter().flatten() {
+            self.resources[resource].anchors.entry(anchor).or_insert(schema);
+        }
+        resource
     }
 }
 

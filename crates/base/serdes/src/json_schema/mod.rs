@@ -5,6 +5,7 @@
 
 mod addresses;
 mod compare;
+pub mod constraints;
 mod parse;
 #[cfg(test)]
 mod tests;
@@ -27,12 +28,7 @@ pub struct JsonSchema {
 
 impl JsonSchema {
     pub fn parse(text: &str, references: &[Reference]) -> Result<JsonSchema, SchemaError> {
-        let read = |text| json::parse(text, Dialect::Json).map_err(|error| SchemaError::new(error.to_string()));
-        let value = read(text)?;
-        let mut documents = Vec::with_capacity(references.len());
-        for reference in references {
-            documents.push((reference.name.as_str(), read(&reference.text)?));
-        }
+        let (value, documents) = read_documents(text, references)?;
         let nodes = parse::parse(&value, &documents)?;
         let title = match &value {
             Value::Object(object) => object.get("title").and_then(Value::as_str),
@@ -68,6 +64,17 @@ impl JsonSchema {
         check(json)?;
         Ok(json.as_bytes().to_vec())
     }
+}
+
+/// A referenced schema, after its name.
+type Document<'a> = (&'a str, Value);
+
+fn read_documents<'a>(text: &str, references: &'a [Reference]) -> Result<(Value, Vec<Document<'a>>), SchemaError> {
+    let read = |text: &str| json::parse(text, Dialect::Json).map_err(|error| SchemaError::new(error.to_string()));
+    let documents = references
+        .iter()
+        .map(|reference| Ok((reference.name.as_str(), read(&reference.text)?)));
+    Ok((read(text)?, documents.collect::<Result<_, _>>()?))
 }
 
 fn check(text: &str) -> Result<(), PayloadError> {

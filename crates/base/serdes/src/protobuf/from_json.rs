@@ -5,19 +5,22 @@ use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMe
 use serde_json::Value as Json;
 
 use super::indexes;
+use super::link::Linked;
 use super::to_json::{TYPE, UNKNOWN};
 use crate::PayloadError;
 
 /// The JSON may name its message with `"@type"`. Otherwise it is the first one of the schema.
-pub fn from_json(file: &FileDescriptor, json: &str) -> Result<Vec<u8>, PayloadError> {
+pub fn from_json(linked: &Linked, json: &str) -> Result<Vec<u8>, PayloadError> {
+    let names_infinity = json.contains("Infinity");
     let mut json: Json = serde_json::from_str(json).map_err(|error| PayloadError::new(format!("not JSON: {error}")))?;
     let name = json.as_object_mut().and_then(|members| members.remove(TYPE));
     let (indexes, descriptor) = match &name {
-        None => (vec![0], indexes::find(file, &[0])),
-        Some(name) => named(file, name.as_str().unwrap_or_default())?,
+        None => (vec![0], indexes::candidates(linked, &[0]).pop()),
+        Some(name) => named(&linked.message_file(), name.as_str().unwrap_or_default())?,
     };
     let descriptor = descriptor.ok_or_else(|| PayloadError::new("the schema has no message"))?;
     let has_unknown = has_unknown_fields(&json);
+    let probe = has_rounded_number(&json).then(|| with_fractions(&json));
     let message = DynamicMessage::deserialize(descriptor.clone(), json).map_err(|error| {
         let help = if has_unknown {
             ". Remove the unknown fields to write the rest"
@@ -29,8 +32,13 @@ pub fn from_json(file: &FileDescriptor, json: &str) -> Result<Vec<u8>, PayloadEr
             descriptor.full_name()
         ))
     })?;
-    if let Some(name) = missing(&message) {
-        return Err(PayloadError::new(format!("the required field {name} is missing")));
+    if probe.is_some_and(|probe| DynamicMessage::deserialize(descriptor, probe).is_err()) {
+        return Err(PayloadError::new(
+            "an integer above 2^53 must fit its field, and have neither a decimal point nor an exponent",
+        ));
+    }
+    if let Some(problem) = problem(&message, names_infinity) {
+        return Err(PayloadError::new(problem));
     }
     let mut payload = indexes::write(&indexes);
     message
@@ -60,19 +68,48 @@ fn has_unknown_fields(json: &Json) -> bool {
     }
 }
 
-/// A field that must be there, or nobody can read the message.
-fn missing(message: &DynamicMessage) -> Option<String> {
+/// Whether the parser may have rounded a whole number, which it does from 2^53 on.
+fn has_rounded_number(json: &Json) -> bool {
+    match json {
+        Json::Object(members) => members.values().any(has_rounded_number),
+        Json::Array(values) => values.iter().any(has_rounded_number),
+        _ => json.is_f64() && json.as_f64().map(f64::abs) >= Some((1u64 << f64::MANTISSA_DIGITS) as f64),
+    }
+}
+
+/// Replaces each rounded number with a fraction, which only floating-point fields accept.
+fn with_fractions(json: &Json) -> Json {
+    match json {
+        Json::Object(members) => members
+            .iter()
+            .map(|(name, member)| (name, with_fractions(member)))
+            .collect(),
+        Json::Array(values) => values.iter().map(with_fractions).collect(),
+        _ if has_rounded_number(json) => 0.5.into(),
+        _ => json.clone(),
+    }
+}
+
+/// Finds a missing required field, without which nobody can read the message, or a number that has overflowed.
+fn problem(message: &DynamicMessage, allows_infinity: bool) -> Option<String> {
     let descriptor = message.descriptor();
     let absent = descriptor
         .fields()
         .find(|field| field.is_required() && !message.has_field(field));
     if let Some(field) = absent {
-        return Some(field.full_name().to_owned());
+        return Some(format!("the required field {} is missing", field.full_name()));
     }
-    message.fields().find_map(|(_, value)| match value {
-        Value::Message(inner) => missing(inner),
-        Value::List(values) => values.iter().filter_map(Value::as_message).find_map(missing),
-        Value::Map(values) => values.values().filter_map(Value::as_message).find_map(missing),
-        _ => None,
+    message.fields().find_map(|(field, value)| {
+        let check = |value: &Value| match value.as_f64().or(value.as_f32().map(f64::from)) {
+            Some(number) if number.is_infinite() && !allows_infinity => {
+                Some(format!("the number is too large for {}", field.full_name()))
+            }
+            _ => problem(value.as_message()?, allows_infinity),
+        };
+        match value {
+            Value::List(values) => values.iter().find_map(check),
+            Value::Map(values) => values.values().find_map(check),
+            _ => check(value),
+        }
     })
 }

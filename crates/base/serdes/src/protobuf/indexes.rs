@@ -2,9 +2,13 @@
 //! bytes: how many indexes follow, then the index of the outermost message, that of the next one in it, and so on. A single
 //! 0 stands for the first message of the file.
 
+use std::collections::HashSet;
+
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 use prost_types::DescriptorProto;
 
+use super::check::is_map_entry;
+use super::link::Linked;
 use super::names::join;
 use super::wire;
 use crate::{PayloadError, varint};
@@ -43,24 +47,54 @@ pub fn write(indexes: &[usize]) -> Vec<u8> {
     bytes
 }
 
-pub fn find(file: &FileDescriptor, indexes: &[usize]) -> Option<MessageDescriptor> {
-    let proto = file.file_descriptor_proto();
-    let (first, others) = indexes.split_first()?;
-    let mut message = proto.message_type.get(*first)?;
-    let mut name = join(proto.package(), message.name());
-    for index in others {
-        message = nested(message, *index)?;
-        name = join(&name, message.name());
+/// The messages that the indexes can select.
+///
+/// A map has an entry message, which generated code counts. Confluent's Java code counts only the messages that a
+/// schema's text spells out. So the indexes after a `map<…>` can have two meanings, and the first is that of generated code.
+pub fn candidates(linked: &Linked, indexes: &[usize]) -> Vec<MessageDescriptor> {
+    let file = linked.message_file();
+    let mut found = Vec::from_iter(find(&file, indexes, |_| true).filter(|message| !message.is_map_entry()));
+    if indexes.len() > 1 {
+        let is_in_text = |message: &MessageDescriptor| {
+            !message.is_map_entry() || linked.spelled_entries.contains(message.full_name())
+        };
+        found.extend(find(&file, indexes, is_in_text).filter(|message| !message.is_map_entry()));
+        found.dedup();
     }
-    file.parent_pool().get_message_by_name(&name)
+    found
 }
 
-/// Generated code has a hidden message for each map and counts it, too. Java counts without them when it has read the
-/// schema as text.
-fn nested(parent: &DescriptorProto, index: usize) -> Option<&DescriptorProto> {
-    let visible = |message: &&DescriptorProto| !message.options.as_ref().is_some_and(|options| options.map_entry());
-    let counted = parent.nested_type.get(index).filter(visible);
-    counted.or_else(|| parent.nested_type.iter().filter(visible).nth(index))
+fn find(
+    file: &FileDescriptor,
+    indexes: &[usize],
+    counts: impl Fn(&MessageDescriptor) -> bool,
+) -> Option<MessageDescriptor> {
+    let proto = file.file_descriptor_proto();
+    let (first, others) = indexes.split_first()?;
+    let name = join(proto.package(), proto.message_type.get(*first)?.name());
+    let mut message = file.parent_pool().get_message_by_name(&name)?;
+    for &index in others {
+        let nested = message.child_messages().filter(&counts).nth(index)?;
+        message = nested;
+    }
+    Some(message)
+}
+
+/// Collects the full names of the map entries that `select` accepts, and that shift the index of a nested message.
+pub fn shifting_entries(
+    scope: &str,
+    messages: &[DescriptorProto],
+    select: &dyn Fn(&DescriptorProto) -> bool,
+    found: &mut HashSet<String>,
+) {
+    let last_plain = messages.iter().rposition(|message| !is_map_entry(message));
+    for message in &messages[..last_plain.map_or(0, |index| index + 1)] {
+        let name = join(scope, message.name());
+        shifting_entries(&name, &message.nested_type, select, found);
+        if is_map_entry(message) && select(message) {
+            found.insert(name);
+        }
+    }
 }
 
 /// The indexes of a message, which must be in `file`.

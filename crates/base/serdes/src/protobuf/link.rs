@@ -8,6 +8,7 @@ use prost_types::{DescriptorProto, FileDescriptorProto};
 
 use super::check::{self, DEFINITIONS_MAX, too_many};
 use super::descriptor_file::{is_descriptor_file, without_options};
+use super::indexes::shifting_entries;
 use super::known;
 use super::names::join;
 use super::options::{OpenOptions, take_open};
@@ -27,6 +28,22 @@ pub struct Linked {
     pub file: FileDescriptor,
     pub imports: Vec<Import>,
     pub open: OpenOptions,
+    /// The map entries that the source has as messages, and that must stay messages because later indexes count them.
+    pub spelled_entries: HashSet<String>,
+}
+
+impl Linked {
+    /// The file whose messages the indexes count. A file with nothing but one public import stands for that import.
+    pub fn message_file(&self) -> FileDescriptor {
+        match &self.imports[..] {
+            [only] if only.is_public && self.file.file_descriptor_proto().message_type.is_empty() => self
+                .file
+                .parent_pool()
+                .get_file_by_name(&only.path)
+                .unwrap_or_else(|| self.file.clone()),
+            _ => self.file.clone(),
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,10 +72,26 @@ pub fn link(text: &str, references: &[Reference]) -> Result<Linked, SchemaError>
     } else {
         linker.checked(source)?
     };
+    // The parser sets the option only for `map<…>`, and leaves an option from the text uninterpreted.
+    let is_spelled = |entry: &DescriptorProto| {
+        source.registered.is_some() || entry.options.as_ref().is_some_and(|options| !options.map_entry())
+    };
+    let mut spelled_entries = HashSet::new();
+    shifting_entries(
+        source.file.package(),
+        &source.file.message_type,
+        &is_spelled,
+        &mut spelled_entries,
+    );
     let (imports, open) = linker.add(MAIN, source, 0)?;
     let file = linker.pool.get_file_by_name(MAIN);
     let file = file.ok_or_else(|| SchemaError::new("the schema is not among its files"))?;
-    Ok(Linked { file, imports, open })
+    Ok(Linked {
+        file,
+        imports,
+        open,
+        spelled_entries,
+    })
 }
 
 /// A type that is defined in the schema itself, not in an import.

@@ -22,13 +22,15 @@ mod to_json;
 mod validate;
 mod wire;
 
+use std::collections::HashSet;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost_types::FileDescriptorProto;
 
-use crate::{Meter, PayloadError, Reference, SchemaError};
+use crate::{MapStyle, Meter, PayloadError, Reference, SchemaError};
 use link::{Linked, link};
-use print::{Order, print};
+use print::{Form, print};
 pub use validate::split_indexes;
 
 #[derive(Debug)]
@@ -43,14 +45,14 @@ impl ProtobufSchema {
             return Err(SchemaError::new("the schema is empty"));
         }
         let linked = link(text, references)?;
-        let printed = print(&linked, Order::AsWritten);
+        let printed = print(&linked, Form::AsWritten);
         if printed == text {
             return Ok(ProtobufSchema { linked, text: printed });
         }
         // The printed text is what a registry stores, so it must be readable, and the same when it is printed again.
         let linked = link(&printed, references)
             .map_err(|error| SchemaError::new(format!("the schema can't be written as text: {error}")))?;
-        let text = print(&linked, Order::AsWritten);
+        let text = print(&linked, Form::AsWritten);
         Ok(ProtobufSchema { linked, text })
     }
 
@@ -59,7 +61,7 @@ impl ProtobufSchema {
     }
 
     pub fn normalized(&self) -> String {
-        print(&self.linked, Order::Sorted)
+        print(&self.linked, Form::Sorted)
     }
 
     /// Its `FileDescriptorProto` in base64, with the imports that there are references for.
@@ -86,25 +88,55 @@ impl ProtobufSchema {
         compare::incompatibilities(&older.linked, &self.linked)
     }
 
+    pub fn with_short_maps(&self) -> String {
+        print(&self.linked, Form::WithShortMaps)
+    }
+
+    pub fn map_style(&self) -> Option<MapStyle> {
+        if !self.linked.spelled_entries.is_empty() {
+            return Some(MapStyle::Entries);
+        }
+        let mut shifting = HashSet::new();
+        indexes::shifting_entries(
+            "",
+            &self.linked.file.file_descriptor_proto().message_type,
+            &|_| true,
+            &mut shifting,
+        );
+        (!shifting.is_empty()).then_some(MapStyle::Short)
+    }
+
     pub fn to_json(&self, payload: &[u8]) -> Result<String, PayloadError> {
-        to_json::to_json(&self.linked.file, payload)
+        let (path, bytes) = indexes::read(payload)?;
+        let mut candidates = indexes::candidates(&self.linked, &path);
+        if candidates.len() > 1 {
+            candidates.sort_by_cached_key(|message| validate::misfit(message, bytes));
+        }
+        let missing = || PayloadError::new(format!("the schema has no message with the index {path:?}"));
+        to_json::to_json(candidates.first().ok_or_else(missing)?, &path, bytes)
     }
 
-    pub fn record_name(&self, indexes: &[u8]) -> Option<String> {
-        Some(
-            validate::message_type(&self.linked.file, indexes)
-                .ok()?
-                .full_name()
-                .to_owned(),
-        )
+    pub fn record_names(&self, indexes: &[u8]) -> Vec<String> {
+        let candidates = validate::message_types(&self.linked, indexes).unwrap_or_default();
+        candidates
+            .iter()
+            .map(|message| message.full_name().to_owned())
+            .collect()
     }
 
+    /// A payload is valid if it matches any message that its indexes can select.
     pub fn validate_payload(&self, indexes: &[u8], payload: &[u8], meter: &Meter<'_>) -> Result<(), PayloadError> {
-        let message_type = validate::message_type(&self.linked.file, indexes)?;
-        Ok(validate::message(&message_type, payload, meter, 0)?)
+        let mut verdict = Ok(());
+        for message_type in validate::message_types(&self.linked, indexes)? {
+            verdict = validate::message(&message_type, payload, meter, 0);
+            if verdict.is_ok() || meter.stopped().is_some() {
+                break;
+            }
+        }
+        Ok(verdict?)
     }
 
     pub fn from_json(&self, json: &str) -> Result<Vec<u8>, PayloadError> {
-        from_json::from_json(&self.linked.file, json)
+        from_json::from_json(&self.linked, json)
     }
 }

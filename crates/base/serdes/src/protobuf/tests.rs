@@ -123,8 +123,12 @@ fn canonical_text_stays_as_it_is() {
     for text in [ORDER, OLD_SYNTAX, "syntax = \"proto2\";\n"] {
         let schema = parse(text);
         assert_eq!(schema.text(), text);
-        assert_eq!(parse(&schema.serialized()).text(), text, "as a descriptor");
-        assert_eq!(parse(&descriptor(text)).text(), text, "as generated code describes it");
+        assert_eq!(parse(&schema.serialized()).with_short_maps(), text, "as a descriptor");
+        assert_eq!(
+            parse(&descriptor(text)).with_short_maps(),
+            text,
+            "as generated code describes it"
+        );
         let normalized = schema.normalized();
         assert_eq!(parse(&normalized).text(), normalized);
         assert_eq!(parse(&normalized).normalized(), normalized);
@@ -207,8 +211,32 @@ message Order {
 "#;
     let written = "syntax = \"proto3\"; package shop;
         message Order { map<string, int64> prices = 1; Item item = 2; message Item {} }";
-    assert_eq!(parse(java).text(), parse(written).text());
-    assert_eq!(parse(&descriptor(written)).text(), parse(written).text());
+    assert_eq!(parse(java).with_short_maps(), parse(written).text());
+    assert_eq!(parse(java).normalized(), parse(written).normalized());
+    // Java's consumers count the messages in the text.
+    assert_eq!(parse(java).text(), java.replace(".shop.Order.", ""));
+    assert_eq!(parse(&descriptor(written)).text(), parse(java).text());
+    let unshifted = "syntax = \"proto3\"; message Order { message Item {} map<string, Item> items = 1; }";
+    assert_eq!(parse(&descriptor(unshifted)).text(), parse(unshifted).text());
+}
+
+#[test]
+fn the_payload_decides_between_two_meanings_of_an_index() {
+    let text = "syntax = \"proto3\"; message A {
+        map<string, string> m = 1;
+        message B { string b = 1; }
+        message C { int32 c = 1; int32 d = 2; }
+    }";
+    let (short, spelled) = (parse(text), parse(&descriptor(text)));
+    assert_eq!(short.record_names(b"\x04\0\x02"), ["A.B", "A.C"]);
+    assert_eq!(spelled.record_names(b"\x04\0\x02"), ["A.B"]);
+    for (payload, name) in [
+        (b"\x04\0\x02\x0a\0", "A.B"),
+        (b"\x04\0\x02\x08\x05", "A.C"),
+        (b"\x04\0\x02\x10\x05", "A.C"),
+    ] {
+        assert!(short.to_json(payload).unwrap().contains(name));
+    }
 }
 
 /// A payload names its message by its place, in which hidden messages count.
@@ -427,5 +455,18 @@ message Value {
             ProtobufSchema::parse(&text.replace("_id", name), &[]).is_err(),
             "{name}"
         );
+    }
+}
+
+#[test]
+fn json_numbers_are_not_changed_silently() {
+    let schema = parse("syntax = \"proto3\"; message A { int64 i = 1; repeated float f = 2; }");
+    for (json, fits) in [
+        (r#"{"i": 9007199254740993, "f": [1e30, "Infinity"]}"#, true),
+        (r#"{"i": 1e3}"#, true),
+        (r#"{"i": 9007199254740993.0}"#, false),
+        (r#"{"f": ["1e39"]}"#, false),
+    ] {
+        assert_eq!(schema.from_json(json).is_ok(), fits, "{json}");
     }
 }

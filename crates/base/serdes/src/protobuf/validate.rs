@@ -1,9 +1,10 @@
 //! Checks that a payload is a well-formed message of its type. Unknown fields are valid in Protobuf, so a message of
 //! another type passes unless the two types use a field number differently.
 
-use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, Syntax};
 
 use super::indexes;
+use super::link::Linked;
 use super::wire::{self, Value};
 use crate::trouble::Trouble;
 use crate::{Meter, PayloadError, Stop};
@@ -17,15 +18,27 @@ pub fn split_indexes(payload: &[u8]) -> Result<(&[u8], &[u8]), PayloadError> {
     Ok(payload.split_at(payload.len() - message.len()))
 }
 
-/// The message type that encoded indexes select. Without indexes, it is the file's first message.
-pub fn message_type(file: &FileDescriptor, encoded: &[u8]) -> Result<MessageDescriptor, PayloadError> {
+/// The message types that encoded indexes can select; at least one. No indexes select the file's first message.
+pub fn message_types(linked: &Linked, encoded: &[u8]) -> Result<Vec<MessageDescriptor>, PayloadError> {
     let path = if encoded.is_empty() {
         vec![0]
     } else {
         indexes::read(encoded)?.0
     };
-    indexes::find(file, &path)
+    Some(indexes::candidates(linked, &path))
+        .filter(|candidates| !candidates.is_empty())
         .ok_or_else(|| PayloadError::new(format!("the schema has no message at the indexes {path:?}")))
+}
+
+/// How badly a type fits a payload: the number of unknown fields, or the maximum for an invalid payload.
+pub fn misfit(of: &MessageDescriptor, mut bytes: &[u8]) -> usize {
+    let meter = Meter::new(&|| false);
+    meter.begin(bytes.len());
+    if message(of, bytes, &meter, 0).is_err() {
+        return usize::MAX;
+    }
+    let fields = std::iter::from_fn(|| wire::read(&mut bytes).ok());
+    fields.filter(|field| of.get_field(field.number).is_none()).count()
 }
 
 pub fn message(of: &MessageDescriptor, mut bytes: &[u8], meter: &Meter<'_>, depth: usize) -> Result<(), Trouble> {

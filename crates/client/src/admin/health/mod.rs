@@ -6,6 +6,7 @@ mod memory;
 mod recovery;
 mod rules;
 mod storage;
+mod validation;
 
 use std::time::Duration;
 
@@ -77,8 +78,8 @@ impl ProblemArea {
 
 impl Admin {
     /// Offline disks, full memory budgets, damage, late backups, partitions with too few replicas, set-aside records, an
-    /// unfinished recovery, stalled queues, streams groups that are not ready, and failed mirrors, the worst first. Topics,
-    /// groups and brokers that the user may not describe are not checked.
+    /// unfinished recovery, gaps in schema validation, stalled queues, streams groups that are not ready, and failed
+    /// mirrors, the worst first. Topics, groups and brokers that the user may not describe are not checked.
     ///
     /// ```no_run
     /// # async fn example(client: klamm_client::Client) -> Result<(), klamm_client::admin::AdminError> {

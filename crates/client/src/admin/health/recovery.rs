@@ -41,6 +41,15 @@ impl Survey<'_> {
             );
             let full = |entry: &ConfigEntry| super::memory::problem(broker, &entry.name, entry.value.as_deref()?);
             problems.extend(entries.iter().filter_map(full));
+            for gap in entries
+                .iter()
+                .filter_map(|entry| super::validation::problem(&entry.name, entry.value.as_deref()?))
+            {
+                // Every broker reports the same gaps.
+                if !problems.contains(&gap) {
+                    problems.push(gap);
+                }
+            }
             let controller =
                 |entry: &ConfigEntry| entry.name.strip_prefix("klamm.full.controller.")?.parse::<i32>().ok();
             full_controllers.extend(entries.iter().filter_map(controller));

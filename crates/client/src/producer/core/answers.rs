@@ -122,6 +122,15 @@ impl<T: Clone> Core<T> {
         for slot in request.slots {
             self.lose(now, slot, id, true, effects);
         }
+        if self.waits_out_throttling && !throttle.is_zero() {
+            // Retries use up the quota too, so a failing partition would never time out.
+            let is_healthy = |queue: &Queue<T>| queue.flights.front().is_none_or(|flight| flight.last.is_none());
+            for queue in &mut self.queues {
+                if queue.leader == Some(request.node) && (queue.written_at == Some(now) || is_healthy(queue)) {
+                    queue.throttled_until = now + throttle;
+                }
+            }
+        }
     }
 
     fn judge_answer(&mut self, attempt: Attempt, slot: usize, answer: PartitionAnswer, effects: &mut Vec<Effect<T>>) {

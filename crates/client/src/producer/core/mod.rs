@@ -138,6 +138,7 @@ pub(super) struct Core<T> {
     /// The longest time for which records without a key go to one partition.
     pub sticky_time_max: Duration,
     pub resends_valid_records: bool,
+    pub waits_out_throttling: bool,
     pub records_accepted: u64,
     pub requests_sent: u64,
     pub batches_retried: u64,
@@ -161,6 +162,7 @@ impl<T: Clone> Core<T> {
             hurry: false,
             sticky_time_max: Duration::MAX,
             resends_valid_records: false,
+            waits_out_throttling: false,
             records_accepted: 0,
             requests_sent: 0,
             batches_retried: 0,
@@ -281,6 +283,11 @@ impl<T: Clone> Core<T> {
         for partition in known..topic.partitions.len() {
             let mut queue = Queue::new(Arc::clone(&topic.name), PartitionId(partition as i32));
             queue.learn(&self.cluster);
+            if let Some(node) = queue.leader.and_then(|leader| self.nodes.get(&leader))
+                && self.waits_out_throttling
+            {
+                queue.throttled_until = node.resume_at;
+            }
             entry.slots.push(self.queues.len());
             self.queues.push(queue);
         }

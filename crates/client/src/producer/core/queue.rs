@@ -94,6 +94,8 @@ pub(super) struct Queue<T> {
     pub identity_lost: bool,
     /// Nothing is sent before this time.
     pub retry_at: Moment,
+    /// No delivery timeout starts before this time.
+    pub throttled_until: Moment,
     /// When the leader last changed.
     pub moved_at: Moment,
     /// Recent ratio of compressed to uncompressed size.
@@ -120,6 +122,7 @@ impl<T> Queue<T> {
             broken: false,
             identity_lost: false,
             retry_at: Moment(0),
+            throttled_until: Moment(0),
             moved_at: Moment(0),
             compression_ratio: 1.0,
             batch_size_max: usize::MAX,

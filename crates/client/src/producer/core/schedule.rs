@@ -33,9 +33,10 @@ impl<T: Clone> Core<T> {
     /// Fails batches older than the delivery timeout.
     fn expire(&mut self, now: Moment, effects: &mut Vec<Effect<T>>) {
         let waited = self.config.delivery_timeout;
-        let expired = |created: Moment| now.since(created) >= waited;
         for &slot in &self.active {
             let queue = &mut self.queues[slot];
+            let earliest = queue.throttled_until;
+            let expired = |created: Moment| now.since(created.max(earliest)) >= waited;
             if !queue.oldest().is_some_and(expired) {
                 continue;
             }
@@ -300,7 +301,11 @@ impl<T: Clone> Core<T> {
         let mut wake = Wake { now, at: None };
         for &slot in &self.active {
             let queue = &self.queues[slot];
-            wake.consider(queue.oldest().map(|created| created + self.config.delivery_timeout));
+            wake.consider(
+                queue
+                    .oldest()
+                    .map(|created| created.max(queue.throttled_until) + self.config.delivery_timeout),
+            );
             wake.consider(Some(queue.retry_at));
             wake.consider(queue.open.as_ref().map(|open| open.meta.created + self.config.linger));
             if queue.leader.is_none() {

@@ -59,6 +59,8 @@ fn cluster(leader: i32, epoch: i32) -> Arc<Cluster> {
 struct Story {
     core: Core<u32>,
     tickets: u32,
+    /// The throttle time in every response.
+    throttle: Duration,
 }
 
 impl Story {
@@ -83,6 +85,7 @@ impl Story {
         let mut story = Story {
             core: Core::new(config, cluster(1, 1)),
             tickets: 0,
+            throttle: Duration::ZERO,
         };
         story.append(0);
         if guarantee == Guarantee::Idempotent {
@@ -138,7 +141,7 @@ impl Story {
             Event::Answered {
                 id,
                 answers: vec![answer],
-                throttle: Duration::ZERO,
+                throttle: self.throttle,
             },
         )
     }
@@ -429,4 +432,32 @@ fn closing_tells_what_may_have_been_written() {
 
 fn error_none() -> crate::producer::Effect {
     crate::producer::Effect::None
+}
+
+#[test]
+fn on_request_a_throttle_time_extends_the_timeout_of_healthy_partitions() {
+    for (waits, code, times_out) in [
+        (false, ErrorCode::None, true),
+        (true, ErrorCode::None, false),
+        (true, ErrorCode::NotEnoughReplicas, true),
+    ] {
+        let mut story = Story::new(Guarantee::Idempotent);
+        story.core.waits_out_throttling = waits;
+        story.throttle = Duration::from_secs(60);
+        story.append(1);
+        story.poll(1);
+        story.answer(2, 1, code, 101);
+        story.append(3);
+        let mut ends_by = |now| {
+            story
+                .poll(now)
+                .iter()
+                .any(|effect| matches!(effect, Effect::Complete(_)))
+        };
+        assert_eq!(
+            [ends_by(70_000), ends_by(70_002)],
+            [times_out, !times_out],
+            "{waits} {code:?}"
+        );
+    }
 }

@@ -384,6 +384,14 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
          and changing its cleanup.policy away from compact.",
     ),
     cluster(
+        super::STRICT_SCHEMA_ACLS,
+        Kind::Boolean,
+        "false",
+        Bounds::Any,
+        "Whether deleting a subject's schemas, or changing its compatibility level or other settings, requires \
+         ALTER_CONFIGS on the subject's topics instead of WRITE. Registering a compatible version always requires only WRITE.",
+    ),
+    cluster(
         SLOW_BROKER_ACTION,
         Kind::String,
         "demote",

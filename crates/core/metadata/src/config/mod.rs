@@ -15,6 +15,7 @@ mod replication;
 mod resolve;
 mod share;
 mod streams;
+mod subjects;
 pub mod suggest;
 mod table;
 #[cfg(test)]
@@ -40,10 +41,11 @@ pub(crate) use resolve::min_isr_for;
 pub use resolve::{ClusterConfig, Compression, Durability, GroupConfig, PlanConfig, TimestampType, TopicConfig};
 pub use share::{DEAD_LETTERS_ENABLE, DeadLetterTopicError, OffsetReset, ShareConfig, iso_duration};
 pub use streams::{STREAMS_ASSIGNOR, StreamsConfig};
+pub use subjects::{STRICT_SCHEMA_ACLS, SubjectTopics};
 pub use table::{
     Bounds, ClusterSetting, Kind, LOG_LEVELS, NO_RECORD_LIMIT, RECORD_LIMIT, TOPIC_SETTINGS, TopicSetting,
 };
 pub use table::{cluster_names, cluster_setting, topic_setting};
 pub use tiers::{BACKUP_ENABLE, BACKUP_MAX_LOSS, BACKUP_RETENTION, BackupConfig, REMOTE_STORAGE_ENABLE, TierConfig};
 pub use tuning_table::{TUNING_SETTINGS, reason_for_no_effect};
-pub use validation::{RecordPart, SubjectStrategy, ValidationConfig, is_validation_setting};
+pub use validation::{RecordPart, SubjectStrategy, ValidationConfig, idle_validation_settings, is_validation_setting};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::resolve::{cluster, read};
 use super::{ReleaseBackoff, SettingError, cluster_setting, group_setting};
-use crate::feature::{RECORD_LIMIT_LEVEL, SAFEGUARDS_LEVEL, VALIDATION_LEVEL};
+use crate::feature::{RECORD_LIMIT_LEVEL, SAFEGUARDS_LEVEL, STRICT_SCHEMA_ACLS_LEVEL, VALIDATION_LEVEL};
 use crate::image::{Image, Resource};
 
 /// The topic setting that lets share groups write dead letters to the topic.
@@ -102,6 +102,9 @@ impl Image {
     pub fn lacks_setting(&self, name: &str) -> Option<String> {
         if super::is_validation_setting(name) {
             return self.lacks_level(VALIDATION_LEVEL, "the settings for schema validation");
+        }
+        if name == super::STRICT_SCHEMA_ACLS {
+            return self.lacks_level(STRICT_SCHEMA_ACLS_LEVEL, "strict ACLs for schemas");
         }
         if name == super::RECORD_LIMIT {
             return self.lacks_level(RECORD_LIMIT_LEVEL, "limits with max.decompressed.message.bytes");

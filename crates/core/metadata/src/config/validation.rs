@@ -121,6 +121,26 @@ fn short_value<'a>(own: &'a Settings, name: &str) -> Option<&'a str> {
     own.get(name).map(|value| value.trim_start_matches(JAVA_PACKAGE))
 }
 
+/// Explains each of a topic's own settings that suggests a validation which is switched off.
+pub fn idle_validation_settings<'a>(own: &dyn Fn(&str) -> Option<&'a str>) -> Vec<String> {
+    let is_true = |name: &str| own(name).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    let mut notes = Vec::new();
+    if !KEY.into_iter().chain(VALUE).any(is_true) {
+        let idle = [is_true(PAYLOAD).then_some(PAYLOAD), own(MODE).and(Some(MODE))];
+        let note = |name| format!("{name} has no effect without {}=true, or the same for keys", VALUE[0]);
+        notes.extend(idle.into_iter().flatten().map(note));
+    }
+    for (switch, strategy) in [(KEY, KEY_STRATEGY), (VALUE, VALUE_STRATEGY)] {
+        let chosen = strategy
+            .into_iter()
+            .find(|name| own(name).is_some_and(|value| value.contains("RecordName")));
+        if let Some(name) = chosen.filter(|_| !switch.into_iter().any(is_true)) {
+            notes.push(format!("{name} has no effect without {}=true", switch[0]));
+        }
+    }
+    notes
+}
+
 /// Checks the settings that a topic would have after a change. The error is the message for the client.
 pub(crate) fn check_validation_settings(topic: &str, own: &Settings) -> Result<(), String> {
     for [one, other] in PAIRS {
@@ -156,6 +176,16 @@ impl Image {
     pub fn validated_topics(&self) -> impl Iterator<Item = (&str, ValidationConfig)> {
         self.configs().iter().filter_map(|(resource, own)| match resource {
             Resource::Topic(name) => Some((&**name, ValidationConfig::of(own)?)),
+            _ => None,
+        })
+    }
+
+    /// The topics with [`idle_validation_settings`].
+    pub fn topics_with_idle_validation(&self) -> impl Iterator<Item = &str> {
+        self.configs().iter().filter_map(|(resource, own)| match resource {
+            Resource::Topic(topic) if !idle_validation_settings(&|name| short_value(own, name)).is_empty() => {
+                Some(&**topic)
+            }
             _ => None,
         })
     }

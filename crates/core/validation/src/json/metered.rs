@@ -13,7 +13,7 @@ use jsonschema::json::{Array, Json, JsonText, JsonTextNode, Node, NodeIdentity, 
 use klamm_serdes::{Meter, Stop};
 use serde_json::Value;
 
-use crate::{Effort, STACK_BYTES};
+use crate::Effort;
 
 /// Matching one pattern cannot be interrupted, and its time grows with the string.
 const BRIEF_STRING_BYTES_MAX: usize = 16 << 10;
@@ -22,8 +22,6 @@ const ERRORS_MAX: usize = 100;
 /// The validator may remember a result whenever it identifies a value at a `$ref`, so these limits bound its memory.
 const IDENTITIES_MAX: usize = 2_000_000;
 const BRIEF_IDENTITIES_MAX: usize = 100_000;
-/// The rest of the stack is for a chain of `$ref` that does not touch the document.
-const STACK_USED_MAX: usize = STACK_BYTES / 16;
 
 pub struct Limits<'a> {
     meter: &'a Meter<'a>,
@@ -31,7 +29,6 @@ pub struct Limits<'a> {
     has_patterns: bool,
     errors: Cell<usize>,
     identities: Cell<usize>,
-    stack_start: usize,
 }
 
 impl<'a> Limits<'a> {
@@ -42,7 +39,6 @@ impl<'a> Limits<'a> {
             has_patterns,
             errors: Cell::new(0),
             identities: Cell::new(0),
-            stack_start: stack_position(),
         }
     }
 
@@ -61,9 +57,6 @@ impl<'a> Limits<'a> {
     }
 
     fn spend(&self, steps: usize) {
-        if self.stack_start.abs_diff(stack_position()) > STACK_USED_MAX {
-            self.stop(Stop::Limit);
-        }
         self.meter.spend(steps).unwrap_or_else(|reason| self.stop(reason));
     }
 
@@ -76,11 +69,6 @@ impl<'a> Limits<'a> {
             self.meter.poll().unwrap_or_else(|reason| self.stop(reason));
         }
     }
-}
-
-fn stack_position() -> usize {
-    let local = 0u8;
-    (&raw const local).addr()
 }
 
 pub struct Metered;

@@ -1,48 +1,87 @@
 //! Validates JSON with the `jsonschema` crate, within limits. A `$ref` is never fetched.
 
+mod graph;
 mod metered;
-
-use std::collections::BTreeSet;
+mod patterns;
+#[cfg(test)]
+mod tests;
 
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::json::JsonText;
-use jsonschema::{Draft, PatternOptions, Registry, ValidationError, Validator, uri};
-use klamm_serdes::json_text::has_more_values;
+use jsonschema::{Draft, PatternCache, ValidationError, Validator};
+use klamm_serdes::constraints::Constraints;
+use klamm_serdes::json_text::{depth, has_more_values, without_lone_surrogates};
 use klamm_serdes::{Meter, PayloadError, Reference, Stop};
-use serde_json::Value;
 
 use crate::{Effort, shortened};
 use metered::Metered;
+use patterns::Patterns;
 
-/// The values in a schema and its references. This also bounds a chain of `$ref`, and so the stack.
-const SCHEMA_VALUES_MAX: usize = 50_000;
 /// Parsing takes up to 100 bytes per value.
 const VALUES_MAX: usize = 250_000;
 const BRIEF_VALUES_MAX: usize = 20_000;
-/// The limits for a compiled pattern. The first that suffices tells how much memory the schema may take.
-const PATTERN_BYTES: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
-const ALL_PATTERNS_BYTES_MAX: usize = 32 << 20;
-/// Only patterns with look-around or backreferences backtrack.
-const BACKTRACKS_MAX: usize = 100_000;
-/// The address of a schema without `$id`.
-const BASE: &str = "https://registry.invalid/";
+/// The limit for a payload's depth times the schema's longest chain of subschemas. This bounds the validator's recursion
+/// in every build, which a measurement of the stack would not.
+const RECURSION_MAX: usize = 8192;
+/// The parser's limit, including the innermost value.
+const LEVELS_MAX: usize = 128;
+const OMISSIONS_MAX: usize = 20;
 
+#[derive(Default)]
 pub struct JsonValidator {
-    validator: Validator<Metered>,
+    /// A payload must pass one of these. Without any, all JSON passes.
+    ///
+    /// Libraries disagree about formats, so the first validator ignores them. Where alternatives may differ only in
+    /// their formats, a second validator checks those.
+    validators: Vec<Validator<Metered>>,
+    chain_length: usize,
     pub pattern_bytes: usize,
+    pub omissions: Vec<String>,
 }
 
 impl JsonValidator {
-    pub fn new(text: &str, references: &[Reference]) -> Result<JsonValidator, String> {
-        let all: String = references
-            .iter()
-            .map(|reference| &*reference.text)
-            .chain([text])
-            .collect();
-        if has_more_values(all.as_bytes(), SCHEMA_VALUES_MAX) {
-            return Err(format!("it has more than {SCHEMA_VALUES_MAX} values"));
+    pub fn new(text: &str, references: &[Reference]) -> JsonValidator {
+        JsonValidator::compile(text, references).unwrap_or_else(|error| JsonValidator {
+            omissions: vec![shortened(format!(
+                "the whole schema is ignored, so any JSON passes: {error}"
+            ))],
+            ..JsonValidator::default()
+        })
+    }
+
+    fn compile(text: &str, references: &[Reference]) -> Result<JsonValidator, Box<dyn std::error::Error>> {
+        let mut constraints = Constraints::of(text, references)?;
+        let chain_length = graph::chain_length(&constraints.subschemas);
+        if chain_length > RECURSION_MAX {
+            return Err(format!("it nests more than {RECURSION_MAX} subschemas").into());
         }
-        compile(text, references).map_err(|error| shortened(error.to_string()))
+        let patterns = Patterns::prepare(&mut constraints);
+        if graph::has_formats(&constraints.subschemas) {
+            constraints
+                .omissions
+                .insert(r#""format" only tells alternatives apart"#.to_owned());
+        }
+        let needs_formats = graph::keep_discriminating_formats(&mut constraints.subschemas);
+        let document = graph::document(&constraints.subschemas);
+        let options = jsonschema::options_for::<Metered>()
+            .offline()
+            .with_draft(Draft::Draft202012)
+            .with_pattern_options(patterns.options())
+            .with_pattern_cache(PatternCache::new());
+        let mut validators = vec![options.clone().should_validate_formats(false).build(&document)?];
+        if needs_formats {
+            validators.push(options.should_validate_formats(true).build(&document)?);
+        }
+        let unlisted = constraints.omissions.len().saturating_sub(OMISSIONS_MAX);
+        let listed = constraints.omissions.into_iter().take(OMISSIONS_MAX);
+        Ok(JsonValidator {
+            validators,
+            chain_length,
+            pattern_bytes: patterns.total_bytes,
+            omissions: listed
+                .chain((unlisted > 0).then(|| format!("{unlisted} further parts")))
+                .collect(),
+        })
     }
 
     pub fn validate(&self, payload: &[u8], meter: &Meter<'_>, effort: Effort) -> Result<(), PayloadError> {
@@ -54,16 +93,30 @@ impl JsonValidator {
             return Err(meter.stop(stop).into());
         }
         meter.spend(1 + payload.len() / 8)?;
-        let document =
-            JsonText::parse(payload).map_err(|error| PayloadError::new(format!("this is not JSON: {error}")))?;
-        let limits = metered::Limits::new(meter, effort, self.pattern_bytes > 0);
-        if limits.run(document.root(), |root| self.validator.is_valid(root))? {
-            return Ok(());
+        let repaired;
+        let mut parsed = JsonText::parse(payload);
+        if parsed.is_err() {
+            repaired = without_lone_surrogates(payload);
+            parsed = JsonText::parse(&repaired);
         }
+        let document = parsed.map_err(|error| PayloadError::new(format!("this is not JSON: {error}")))?;
+        if self.chain_length * LEVELS_MAX > RECURSION_MAX && self.chain_length * (1 + depth(payload)) > RECURSION_MAX {
+            return Err(meter.stop(Stop::Limit).into());
+        }
+        let limits = metered::Limits::new(meter, effort, self.pattern_bytes > 0 || self.validators.len() > 1);
+        for validator in &self.validators {
+            meter.begin(payload.len());
+            if limits.run(document.root(), |root| validator.is_valid(root))? {
+                return Ok(());
+            }
+        }
+        let Some(validator) = self.validators.first() else {
+            return Ok(());
+        };
         // An explanation costs more than the verdict, which stands without it.
         meter.begin(payload.len());
         match limits.run(document.root(), |root| {
-            self.validator.validate(root).err().map(|error| explain(&error))
+            validator.validate(root).err().map(|error| explain(&error))
         }) {
             Ok(Some(explanation)) => Err(PayloadError::new(explanation)),
             Err(Stop::Interrupted) => Err(Stop::Interrupted.into()),
@@ -72,84 +125,6 @@ impl JsonValidator {
                 Err(PayloadError::new("no alternative of the schema matches"))
             }
         }
-    }
-}
-
-fn compile(text: &str, references: &[Reference]) -> Result<JsonValidator, Box<dyn std::error::Error>> {
-    let (mut root, mut patterns) = (serde_json::from_str::<Value>(text)?, BTreeSet::new());
-    collect_patterns(&root, &mut patterns);
-    let draft = settle_draft(&mut root, Draft::Draft7);
-    let id = root
-        .get(draft.id_keyword())
-        .and_then(Value::as_str)
-        .and_then(|id| id.split('#').next());
-    let base = uri::resolve_against(&uri::from_str(BASE)?.borrow(), id.unwrap_or_default())?;
-    let mut registry = Registry::new().draft(draft);
-    for reference in references {
-        let mut document = serde_json::from_str(&reference.text)?;
-        collect_patterns(&document, &mut patterns);
-        settle_draft(&mut document, draft);
-        let name = reference.name.split('#').next().unwrap_or_default();
-        registry = registry.add(uri::resolve_against(&base.borrow(), name)?.as_str(), document)?;
-    }
-    let registry = registry.prepare()?;
-    // Libraries disagree about formats and content, and some serialisers ignore both, so they are only annotations here.
-    let options = jsonschema::options_for::<Metered>()
-        .offline()
-        .with_draft(draft)
-        .with_base_uri(BASE)
-        .with_registry(&registry)
-        .should_validate_formats(false)
-        .without_content_encoding_support("base64")
-        .without_content_media_type_support("application/json");
-    let mut failure = "it has too many patterns".into();
-    for limit in PATTERN_BYTES {
-        let pattern_bytes = limit * patterns.len();
-        if pattern_bytes > ALL_PATTERNS_BYTES_MAX {
-            break;
-        }
-        let limits = PatternOptions::fancy_regex()
-            .backtrack_limit(BACKTRACKS_MAX)
-            .size_limit(limit)
-            .dfa_size_limit(limit);
-        match options.clone().with_pattern_options(limits).build(&root) {
-            Ok(validator) => {
-                return Ok(JsonValidator {
-                    validator,
-                    pattern_bytes,
-                });
-            }
-            Err(error) => failure = error.into(),
-        }
-    }
-    Err(failure)
-}
-
-/// Returns the document's draft. Like the registry, this ignores an unknown `$schema`.
-fn settle_draft(document: &mut Value, default: Draft) -> Draft {
-    match (default.detect(document), document) {
-        (Draft::Unknown, Value::Object(members)) => {
-            members.remove("$schema");
-            default
-        }
-        (draft, _) => draft,
-    }
-}
-
-fn collect_patterns(value: &Value, found: &mut BTreeSet<String>) {
-    match value {
-        Value::Array(items) => items.iter().for_each(|item| collect_patterns(item, found)),
-        Value::Object(members) => {
-            found.extend(value["pattern"].as_str().map(str::to_owned));
-            found.extend(
-                value["patternProperties"]
-                    .as_object()
-                    .into_iter()
-                    .flat_map(|by| by.keys().cloned()),
-            );
-            members.values().for_each(|member| collect_patterns(member, found));
-        }
-        _ => {}
     }
 }
 

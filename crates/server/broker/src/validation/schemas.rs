@@ -93,6 +93,17 @@ impl Schemas {
         })
     }
 
+    /// The subjects that a topic's producers cannot look up, according to the latest snapshot. `*` stands for a record name.
+    pub fn deleted_subjects(&self, topic: &str, config: ValidationConfig) -> Vec<String> {
+        let Some(snapshot) = self.latest() else {
+            return Vec::new();
+        };
+        let patterns = config
+            .parts()
+            .filter_map(|(part, strategy)| strategy.subject(topic, part, Some("*")));
+        patterns.filter(|pattern| !snapshot.has_live_subject(pattern)).collect()
+    }
+
     /// The subjects that these topics require and the registry lacks, each after its topic. Empty during an outage.
     pub async fn missing_subjects<'a>(&self, topics: &[(&'a str, ValidationConfig)]) -> Vec<(&'a str, String)> {
         let mut subjects = Vec::new();

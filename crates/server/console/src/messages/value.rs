@@ -1,12 +1,11 @@
 //! Shows keys and values as text, and reads them from text. Pure: the schemas come from the caller.
 
-use std::borrow::Cow;
 use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use klamm_client::Header;
-use klamm_serdes::prefix::{self, SchemaId};
+use klamm_serdes::prefix::{self, SchemaId, Unframed};
 use klamm_serdes::{Schema, SchemaType};
 use serde::de::IgnoredAny;
 
@@ -72,32 +71,11 @@ impl FromStr for Format {
     }
 }
 
-/// A payload and the schema that it names.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Named<'p> {
-    pub id: SchemaId,
-    /// Without the id.
-    pub payload: Cow<'p, [u8]>,
-}
-
 /// The schema that a key or value names, with its first bytes or in a header.
-pub fn schema_of<'p>(payload: &'p [u8], headers: &[Header], header: &str) -> Option<Named<'p>> {
-    let mut named = headers.iter().rev().filter(|found| found.key == header.as_bytes());
-    if let Some(value) = named.find_map(|found| found.value.as_deref())
-        && let Some(id) = prefix::from_header(value)
-    {
-        let payload = match prefix::message_indexes(value) {
-            [] => Cow::Borrowed(payload),
-            indexes => Cow::Owned([indexes, payload].concat()),
-        };
-        return Some(Named { id, payload });
-    }
+pub fn schema_of<'p>(payload: &'p [u8], headers: &'p [Header], header: &str) -> Option<Unframed<'p>> {
+    let last = headers.iter().rfind(|found| found.key == header.as_bytes());
     // Registries count from 1. A number in binary often begins with zeros.
-    let (id, payload) = prefix::read(payload).filter(|(id, _)| *id > 0)?;
-    Some(Named {
-        id: SchemaId::Id(id),
-        payload: Cow::Borrowed(payload),
-    })
+    Unframed::of(payload, last.and_then(|found| found.value.as_deref())).filter(|named| named.id != SchemaId::Id(0))
 }
 
 /// The name of a schema for people: its id, or its GUID.
@@ -125,7 +103,7 @@ pub struct RenderedPayload {
 
 /// Shows a key or a value. What can't be read as wanted is shown as it is, with the error. Of bytes that are no text only
 /// about `max` are shown.
-pub fn show(payload: &[u8], format: Format, named: Option<(&Named<'_>, &Known)>, max: usize) -> RenderedPayload {
+pub fn show(payload: &[u8], format: Format, named: Option<(&Unframed<'_>, &Known)>, max: usize) -> RenderedPayload {
     let wanted = match (format, named) {
         (Format::Auto, None) => return plain(payload, max),
         (Format::Auto | Format::Schema(_), Some((named, known))) => {
@@ -160,9 +138,9 @@ pub fn show(payload: &[u8], format: Format, named: Option<(&Named<'_>, &Known)>,
     }
 }
 
-fn decoded(named: &Named<'_>, known: &Known) -> Result<RenderedPayload, String> {
+fn decoded(named: &Unframed<'_>, known: &Known) -> Result<RenderedPayload, String> {
     let schema = known.as_ref().map_err(Clone::clone)?;
-    let text = schema.to_json(&named.payload).map_err(|error| error.to_string())?;
+    let text = named.to_json(schema).map_err(|error| error.to_string())?;
     Ok(RenderedPayload {
         text,
         format: Format::Schema(schema.kind()).name(),
@@ -255,17 +233,19 @@ pub fn read(text: &str, format: Format, schema: Option<&(u32, Schema)>) -> Resul
             .decode(text.trim())
             .map_err(|error| format!("Invalid Base64: {error}")),
         Format::Number(number) => number.read(text),
-        Format::Schema(kind) => match schema {
-            None => Err("This format requires a schema".to_owned()),
-            Some((_, schema)) if schema.kind() != kind => {
-                Err(format!("The schema's type is {}, not {kind}", schema.kind()))
-            }
-            Some((id, schema)) => match schema.from_json(text) {
-                Ok(payload) => Ok(prefix::write(*id, &payload)),
-                Err(error) => Err(error.to_string()),
-            },
-        },
+        Format::Schema(kind) => {
+            let (id, schema) = schema.ok_or("This format requires a schema")?;
+            Ok(prefix::write(*id, &encode(text, kind, schema)?))
+        }
     }
+}
+
+/// The payload for a text, without a schema id.
+pub fn encode(json: &str, kind: SchemaType, schema: &Schema) -> Result<Vec<u8>, String> {
+    if schema.kind() != kind {
+        return Err(format!("The schema's type is {}, not {kind}", schema.kind()));
+    }
+    schema.from_json(json).map_err(|error| error.to_string())
 }
 
 fn unhex(text: &str) -> Result<Vec<u8>, String> {
@@ -334,7 +314,7 @@ mod tests {
     fn payloads_name_their_schemas() {
         let of = |payload| schema_of(payload, &[], prefix::VALUE_HEADER);
         let named = of(b"\0\0\0\0\x07abc").unwrap();
-        assert_eq!((named.id, &*named.payload), (SchemaId::Id(7), &b"abc"[..]));
+        assert_eq!((named.id, named.payload), (SchemaId::Id(7), &b"abc"[..]));
         // The number 7 in eight bytes.
         assert_eq!(of(&[0, 0, 0, 0, 0, 0, 0, 7]), None);
         assert_eq!(of(b"abc"), None);
@@ -344,7 +324,7 @@ mod tests {
             Header::new(prefix::VALUE_HEADER, guid),
         ];
         let named = schema_of(b"abc", &headers, prefix::VALUE_HEADER).unwrap();
-        assert_eq!((named.id, &*named.payload), (SchemaId::Guid([0xab; 16]), &b"\0abc"[..]));
+        assert_eq!((named.id, named.payload), (SchemaId::Guid([0xab; 16]), &b"abc"[..]));
         assert_eq!(name_of(named.id), "abababab-abab-abab-abab-abababababab");
         assert_eq!(schema_of(b"abc", &headers, prefix::KEY_HEADER), None);
     }

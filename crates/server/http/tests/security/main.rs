@@ -60,9 +60,14 @@ async fn ask(address: &str, path: &str, headers: &str) -> (u16, String) {
 /// The same for any method, with a body as JSON.
 async fn send(address: &str, request: &str, headers: &str, body: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).await.unwrap();
+    let kind = if request.starts_with("POST /topics/") {
+        "vnd.kafka.binary.v2+json"
+    } else {
+        "json"
+    };
     let content = match body {
         "" => String::new(),
-        _ => format!("content-type: application/json\r\ncontent-length: {}\r\n", body.len()),
+        _ => format!("content-type: application/{kind}\r\ncontent-length: {}\r\n", body.len()),
     };
     let head = format!("{request} HTTP/1.1\r\nconnection: close\r\n{content}{headers}\r\n");
     stream.write_all((head + body).as_bytes()).await.unwrap();

@@ -17,85 +17,9 @@ use super::address::{ControllerAddress, NamedAddress, Role, split_host_port};
 use super::initial::{ClusterDefault, InitialAcl, InitialTopic, InitialUser, Items};
 use super::listener::{HostLimit, ListenerOverrides};
 use super::security::{HttpConsole, HttpProduce, ListenerProtocol, Principals, is_key_url};
+use super::setting::{Setting, settings};
 use super::storage::Endpoint;
-use super::value::{Ratio, SECRET, SECRET_LIST, SEMICOLON_LIST, Value};
-
-/// One setting, as the reference shows it.
-#[derive(Clone, Copy, Debug)]
-pub struct Setting {
-    pub key: &'static str,
-    pub kind: fn() -> &'static str,
-    pub unit: &'static str,
-    pub default: fn() -> String,
-    pub bounds: &'static str,
-    pub text: &'static str,
-}
-
-impl Setting {
-    /// Whether the value must never be logged or described.
-    pub fn is_secret(&self) -> bool {
-        matches!((self.kind)(), SECRET | SECRET_LIST)
-    }
-
-    /// The text between the items of a list.
-    pub fn separator(&self) -> &'static str {
-        match (self.kind)() {
-            SEMICOLON_LIST | SECRET_LIST => ";",
-            _ => ",",
-        }
-    }
-}
-
-macro_rules! settings {
-    ($($(#[doc = $text:literal])* $key:ident: $type:ty = $default:expr, $unit:literal, $bounds:literal,
-       $check:expr;)*) => {
-        /// The settings that a node was started with. The metadata can override some of them.
-        #[derive(Clone, Debug, PartialEq, Eq)]
-        pub struct NodeConfig {
-            $($(#[doc = $text])* pub $key: $type,)*
-            /// The values that Kafka's settings gave to the names that are only described, such as `num.io.threads`.
-            pub kafka_values: BTreeMap<String, String>,
-            pub(super) listener_overrides: ListenerOverrides,
-        }
-
-        impl Default for NodeConfig {
-            fn default() -> Self {
-                Self { $($key: $default,)* kafka_values: BTreeMap::new(), listener_overrides: BTreeMap::new() }
-            }
-        }
-
-        /// Every setting, in the order of the reference.
-        pub const SETTINGS: &[Setting] = &[$(Setting {
-            key: stringify!($key),
-            kind: || <$type as Value>::TYPE,
-            unit: $unit,
-            default: || { let value: $type = $default; Value::show(&value) },
-            bounds: $bounds,
-            text: concat!($($text),*),
-        },)*];
-
-        impl NodeConfig {
-            /// Sets one key from text. Returns `Ok(false)` if there is no such key.
-            pub(super) fn set(&mut self, key: &str, text: &str) -> Result<bool, String> {
-                $(if key == stringify!($key) {
-                    let value: $type = Value::parse(text)?;
-                    let check: fn(&$type) -> bool = $check;
-                    if !check(&value) {
-                        return Err(format!("expected {}", $bounds));
-                    }
-                    self.$key = value;
-                    return Ok(true);
-                })*
-                self.set_for_listener(key, text)
-            }
-
-            /// The value of every key as text, in the order of the table. Secrets are hidden.
-            pub fn values(&self) -> Vec<(&'static str, String)> {
-                vec![$((stringify!($key), Value::show(&self.$key)),)*]
-            }
-        }
-    };
-}
+use super::value::{Ratio, Value};
 
 settings! {
     /// This node's id. It must be unique in the cluster and must never change.
@@ -251,6 +175,12 @@ settings! {
     http_schema_registry: bool = true, "", "true or false", |_| true;
     /// Whether the HTTP port accepts records through the REST Proxy routes. With auto, it does only if http_console is on.
     http_produce: HttpProduce = HttpProduce::Auto, "", "auto, on or off", |_| true;
+    /// How long a record that arrived over HTTP is retried, not counting a quota's delay. A request also waits this long
+    /// for memory.
+    http_produce_timeout_ms: u64 = 60_000, "ms", "1000 to 3600000", |&ms| (1000..=3_600_000).contains(&ms);
+    /// The status of a v2 request that was stored in part, if a retry may store the rest. With 503, a log shipper sends the
+    /// whole request again, which repeats records instead of losing some.
+    http_produce_partial_status: u32 = 200, "", "200 or 503", |status| matches!(status, 200 | 503);
     /// Additional host names for the HTTP port, such as a proxy's. To prevent DNS rebinding, the console is served only
     /// under known names.
     http_names: Vec<String> = Vec::new(), "", "text", |_| true;

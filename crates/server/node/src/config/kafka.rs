@@ -10,8 +10,9 @@ use klamm_kafka_settings::{Files, Input, Translation, broker_variables, similar_
 use klamm_text::providers::{Host, System};
 
 use self::file::KafkaFile;
-use super::declared::{NodeConfig, Setting};
+use super::declared::NodeConfig;
 use super::load::{self, ConfigError, Source};
+use super::setting::Setting;
 use super::value::HIDDEN;
 
 /// A node with one of these settings is meant to be part of a cluster, so a missing `controllers` is a mistake.

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 
 use klamm_metadata::config::{cluster_names, cluster_setting, suggest, topic_setting};
 
-use super::declared::{NodeConfig, SETTINGS, Setting};
+use super::declared::{NodeConfig, SETTINGS};
 use super::listener::split_key;
 use super::security::check_security;
+use super::setting::Setting;
 use super::storage::may_hold_keys;
 use super::value::HIDDEN;
 use super::{BOOTSTRAP_VARIABLE, PROFILE_VARIABLE};

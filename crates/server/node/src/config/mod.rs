@@ -13,17 +13,19 @@ mod load;
 mod parts;
 mod resolved;
 mod security;
+mod setting;
 mod storage;
 mod value;
 
 pub use address::{ControllerAddress, Listener, NamedAddress, Role};
-pub use declared::{NodeConfig, SETTINGS, Setting};
+pub use declared::{NodeConfig, SETTINGS};
 pub(crate) use initial::InitialUser;
 pub use kafka::{Loaded, Sources};
 pub use klamm_kafka_settings::kafka_name;
 pub use listener::HostLimit;
 pub use load::{ConfigError, Source, example_file, load, read, separator};
 pub use security::{HttpConsole, HttpProduce, ListenerProtocol, Principals};
+pub use setting::Setting;
 
 /// Names the brokers for the command-line tools. A node ignores this variable.
 pub const BOOTSTRAP_VARIABLE: &str = "KLAMM_BOOTSTRAP";

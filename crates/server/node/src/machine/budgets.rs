@@ -106,7 +106,8 @@ impl Budgets {
             ),
             response_bytes: set_or(config.response_memory_bytes_max, part(8, 1280)),
             http_response_bytes: part(32 * HTTP_ROUTES, 64),
-            http_produce_bytes: part(32, 256),
+            // The smallest supported machine has room for a full chunk of a log shipper.
+            http_produce_bytes: part(32, 256).max(part(25, 20)),
             socket_bytes,
             fetch_session_bytes: part(64, 64),
             replica_bytes: set_or(config.replica_queue_bytes_max, part(64, 512)),

@@ -11,6 +11,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use klamm_body::json::Object;
 use klamm_serdes::SchemaType;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -159,6 +160,13 @@ impl Call {
         }
     }
 
+    pub fn check_manage(&self, state: &State, subject: &str) -> Result<(), RegistryError> {
+        let checked = self.permits.check_manage(subject, &state.aliases_of(subject));
+        checked.map_err(|needed| RegistryError::Forbidden {
+            what: format!("change the subject '{subject}': this requires {needed}"),
+        })
+    }
+
     /// The version as an answer shows it, with its text in the format that the request wants.
     pub async fn describe(&self, state: &Arc<State>, found: &Found) -> Result<VersionResponse, RegistryError> {
         let mut content = found.version.content.clone();
@@ -179,6 +187,7 @@ impl Call {
             rule_set: content.rule_set,
             deleted: is_full && found.version.deleted,
             max_id: None,
+            warnings: Vec::new(),
         })
     }
 
@@ -214,6 +223,9 @@ pub struct VersionResponse {
     pub deleted: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_id: Option<u32>,
+    /// Only after a registration.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A body in JSON, under any of the names that clients have for it.
@@ -235,7 +247,7 @@ impl<T: DeserializeOwned> FromRequest<Arc<Registry>> for Json<T> {
             let text = format!("the body has more than {BODY_VALUES_MAX} JSON values");
             return Err(refusal(StatusCode::PAYLOAD_TOO_LARGE, 413, &text));
         }
-        let read = serde_json::from_slice(&bytes).map(Json);
+        let read = serde_json::from_slice(&bytes).map(|Object(body)| Json(body));
         read.map_err(|error| {
             let reason = format!("reading the body: {error}");
             RegistryError::BadRequest { reason }.into_response()

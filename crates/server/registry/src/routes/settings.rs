@@ -28,9 +28,11 @@ fn check_read(call: &Call, scope: Option<&str>) -> Result<(), RegistryError> {
     }
 }
 
-fn check_write(call: &Call, scope: Option<&str>) -> Result<(), RegistryError> {
+async fn check_write(call: &Call, scope: Option<&str>) -> Result<(), RegistryError> {
     match scope {
-        Some(subject) if !subject::split(subject).1.is_empty() => call.check_write(subject),
+        Some(subject) if !subject::split(subject).1.is_empty() => {
+            call.check_manage(&*call.registry.log.read().await?, subject)
+        }
         _ if call.permits.may_configure() => Ok(()),
         _ => Err(RegistryError::Forbidden {
             what: "change settings of the schema registry".to_owned(),
@@ -68,14 +70,14 @@ pub async fn get(call: Call) -> Answer {
 
 pub async fn change(call: Call, Json(change): Json<Settings>) -> Answer {
     let scope = scope(&call)?;
-    check_write(&call, scope.as_deref())?;
+    check_write(&call, scope.as_deref()).await?;
     let decide = move |state: &State, _: &_| decide::change_settings(state, scope.as_deref(), change.clone());
     answer(call.registry.change(decide).await?)
 }
 
 pub async fn delete(call: Call) -> Answer {
     let scope = scope(&call)?;
-    check_write(&call, scope.as_deref())?;
+    check_write(&call, scope.as_deref()).await?;
     let decide = move |state: &State, _: &_| {
         let mut decision = decide::delete_settings(state, scope.as_deref())?;
         decision.reply = with_level(state, scope.as_deref(), decision.reply);
@@ -99,7 +101,7 @@ pub async fn mode(call: Call) -> Answer {
 
 pub async fn set_mode(call: Call, Json(body): Json<ModeBody>) -> Answer {
     let scope = scope(&call)?;
-    check_write(&call, scope.as_deref())?;
+    check_write(&call, scope.as_deref()).await?;
     let name = body.mode.as_str().map(str::to_uppercase);
     let mode: Mode = serde_json::from_value(name.into()).map_err(|_| RegistryError::InvalidMode)?;
     // Imported schemas choose their ids, and the highest one would leave none for all other subjects.
@@ -115,7 +117,7 @@ pub async fn set_mode(call: Call, Json(body): Json<ModeBody>) -> Answer {
 
 pub async fn delete_mode(call: Call) -> Answer {
     let scope = scope(&call)?;
-    check_write(&call, scope.as_deref())?;
+    check_write(&call, scope.as_deref()).await?;
     let decide = move |state: &State, _: &_| decide::delete_mode(state, scope.as_deref());
     answer_mode(call.registry.change(decide).await?)
 }

@@ -32,16 +32,22 @@ pub async fn register(call: Call, Json(wanted): Json<Wanted>) -> Answer {
     let state = call.registry.log.read().await?;
     let subject = call.subject(&state)?;
     call.check_write(&subject)?;
+    // An import skips the compatibility check, and can overwrite a version.
+    if wanted.id >= Some(0) && state.mode(Some(&subject)).is_import() {
+        call.check_manage(&state, &subject)?;
+    }
     let wanted = complete(&call, &subject, wanted)?;
     let sent = wanted.schema.clone().filter(|schema| !schema.trim().is_empty());
     let decide = move |state: &State, schemas: &_| decide::register(state, schemas, &subject, &wanted);
     let found = call.registry.change(decide).await?;
+    let warnings = call.registry.warnings(&state, &found).await;
     if call.needs_short_answer(&found) {
         return answer(json!({"id": found.version.id}));
     }
     // References are read from a state that has them all, and this one may be older than the new version.
     let mut response = call.describe(&call.registry.log.known(), &found).await?;
     response.subject = None;
+    response.warnings = warnings;
     // Python programs remember the answer as the schema of this id. One that sends descriptors can't read other text.
     if let Some(sent) = sent {
         response.schema = sent;
@@ -96,7 +102,7 @@ fn complete(call: &Call, subject: &str, mut wanted: Wanted) -> Result<Wanted, Re
 pub async fn delete(call: Call) -> Answer {
     let state = call.registry.log.read().await?;
     let (subject, permanent) = (call.subject(&state)?, call.flag("permanent"));
-    call.check_write(&subject)?;
+    call.check_manage(&state, &subject)?;
     let decide = move |state: &State, _: &_| decide::delete_subject(state, &subject, permanent);
     answer(call.registry.change(decide).await?)
 }

@@ -86,7 +86,7 @@ pub async fn with_metadata(call: Call) -> Answer {
 pub async fn delete(call: Call) -> Answer {
     let state = call.registry.log.read().await?;
     let (subject, which, permanent) = (call.subject(&state)?, call.version()?, call.flag("permanent"));
-    call.check_write(&subject)?;
+    call.check_manage(&state, &subject)?;
     let decide = move |state: &State, _: &_| decide::delete_version(state, &subject, which, permanent);
     answer(call.registry.change(decide).await?)
 }

@@ -41,6 +41,8 @@ pub struct Version {
     pub content: Content,
     /// It can still be read, but counts no more.
     pub deleted: bool,
+    /// See [`Registered::keeps_map_style`].
+    pub keeps_map_style: bool,
 }
 
 type Versions = BTreeMap<i32, Arc<Version>>;
@@ -166,7 +168,12 @@ impl State {
     }
 
     fn register(&mut self, subject: Arc<str>, number: i32, registered: Registered) {
-        let Registered { id, content, deleted } = registered;
+        let Registered {
+            id,
+            content,
+            deleted,
+            keeps_map_style,
+        } = registered;
         let context = subject::split(&subject).0;
         if self
             .users(context, id)
@@ -184,6 +191,7 @@ impl State {
             guid,
             content,
             deleted,
+            keeps_map_style,
         };
         let before = self.subjects.get(&subject).and_then(|versions| versions.get(&number));
         if before.is_some_and(|before| before.guid != guid || before.id != id) {

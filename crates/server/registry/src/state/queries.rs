@@ -239,6 +239,19 @@ impl State {
             _ => subject,
         }
     }
+
+    /// The other subjects that stand for this one.
+    pub fn aliases_of(&self, subject: &str) -> Vec<&str> {
+        let subject = subject::normalize(subject);
+        let with_alias = self
+            .settings
+            .iter()
+            .filter(|(_, settings)| settings.contains_key("alias"));
+        let names = with_alias.filter_map(|(name, _)| name.as_deref());
+        names
+            .filter(|name| *name != subject && self.aliased(name) == subject)
+            .collect()
+    }
 }
 
 fn scope(subject: Option<&str>) -> Option<String> {

@@ -77,7 +77,16 @@ impl Schemas {
         if let Some(contract) = self.remembered_contract(state, found) {
             return Ok(contract);
         }
-        let (schema, collected) = parse_and_collect(state, &found.subject, &found.version.content)?;
+        let (schema, mut collected) = parse_and_collect(state, &found.subject, &found.version.content)?;
+        // A contract does not enforce a reference whose name it gets twice.
+        let repeats = collected
+            .ambiguous_names
+            .into_iter()
+            .map(|name| klamm_serdes::Reference {
+                name,
+                text: "{}".to_owned(),
+            });
+        collected.references.extend(repeats);
         let contract = Arc::new(Contract::new(schema, &collected.references));
         // Data threads take this lock, so the evicted contracts are dropped after it.
         let _evicted = self.cache(state).add_contract(key(found), &contract);
@@ -166,7 +175,9 @@ fn parse_and_collect(
 /// The schemas that one refers to, each after those that it refers to itself.
 #[derive(Default)]
 struct ResolvedReferences {
-    names: BTreeSet<String>,
+    /// The id of the first schema with each name. As in Confluent's registry, a later one with that name is skipped.
+    names: HashMap<String, Option<u32>>,
+    ambiguous_names: BTreeSet<String>,
     text_bytes: usize,
     references: Vec<klamm_serdes::Reference>,
 }
@@ -181,16 +192,21 @@ impl ResolvedReferences {
     ) -> Result<(), RegistryError> {
         let invalid = |reason| Err(RegistryError::InvalidSchema { reason });
         for reference in references {
-            if !self.names.insert(reference.name.clone()) {
+            let target = subject::beside(subject, &reference.subject);
+            let found = state.version(&target, reference.version);
+            let id = found.as_ref().map(|found| found.version.id);
+            if let Some(&first) = self.names.get(&reference.name) {
+                self.ambiguous_names
+                    .extend((first != id).then(|| reference.name.clone()));
                 continue;
             }
+            self.names.insert(reference.name.clone(), id);
             if self.names.len() > REFERENCES_MAX || depth > DEPTH_MAX {
                 return invalid(format!(
                     "it refers to more than {REFERENCES_MAX} other schemas, or in a chain of more than {DEPTH_MAX}"
                 ));
             }
-            let target = subject::beside(subject, &reference.subject);
-            let Some(found) = state.version(&target, reference.version) else {
+            let Some(found) = found else {
                 return invalid(format!(
                     "the reference {:?} is to version {} of the subject {target:?}, which does not exist",
                     reference.name, reference.version

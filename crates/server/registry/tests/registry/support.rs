@@ -22,6 +22,12 @@ impl Permits for ByName {
         self.may_read(subject) && !subject.starts_with("fixed")
     }
 
+    fn check_manage(&self, subject: &str, _: &[&str]) -> Result<(), String> {
+        self.may_write(subject)
+            .then_some(())
+            .ok_or_else(|| "another name".to_owned())
+    }
+
     fn may_configure(&self) -> bool {
         true
     }

@@ -2,26 +2,26 @@
 
 use std::collections::BTreeSet;
 
-use axum::body::Body;
+use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::Response;
+use klamm_body::json::{Array, parse};
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 
 use super::{Receipt, Writer};
-use crate::body::{self, List};
 use crate::encoding::Tally;
 use crate::error::{BAD_REQUEST, Error, RETRIABLE};
-use crate::limits::ENTRIES_MAX;
-use crate::media;
+use crate::limits::{ENTRIES_MAX, Size};
+use crate::pipeline::{Pipeline, detached};
+use crate::{body, media};
 
 const ID_BYTES_MAX: usize = 80;
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object with entries")]
+#[serde(deny_unknown_fields)]
 struct Batch<'a> {
     #[serde(borrow)]
-    entries: List<&'a RawValue>,
+    entries: Array<'a>,
 }
 
 #[derive(Default, Serialize)]
@@ -37,17 +37,24 @@ struct Failure {
     error: Error,
 }
 
-pub async fn batch(mut writer: Writer, body: Body) -> Result<Response, Error> {
-    let (text, mut memory) = body::read(&writer.call, body).await?;
-    let entries = serde_json::from_slice::<Batch<'_>>(&text)?
-        .entries
-        .at_most(ENTRIES_MAX, "entries")?;
-    let mut tally = Tally::new(writer.call.proxy.limits);
+pub async fn batch(mut writer: Writer, request: Request) -> Result<Response, Error> {
+    let limits = writer.call.proxy.limits;
+    let (text, mut memory) = body::read(&writer.call, request, limits.record_bytes, |bytes| {
+        limits.v3_cost_max(bytes)
+    })
+    .await?;
+    let batch: Batch<'_> = parse(klamm_body::text(&text)?)?;
+    let entries = Vec::from_iter(batch.entries.take(ENTRIES_MAX + 1));
+    if entries.len() > ENTRIES_MAX {
+        return Err(Error::too_large("the request", ENTRIES_MAX, "entries"));
+    }
+    let mut tally = Tally::for_v3(limits);
     let (mut outcomes, mut records, mut pending) = (Outcomes::default(), Vec::new(), Vec::new());
     for (id, entry) in ids(&entries)?.into_iter().zip(entries) {
-        match async { writer.encode(serde_json::from_str(entry.get())?).await }.await {
+        match writer.encode(entry).await {
             Ok((record, parts)) => {
-                tally.add(&record, &mut memory).await?;
+                tally.add(&record).await?;
+                memory.grow_to(text.len() + tally.total.cost()).await?;
                 records.push(record);
                 pending.push((id, parts));
             }
@@ -59,7 +66,18 @@ pub async fn batch(mut writer: Writer, body: Body) -> Result<Response, Error> {
             }
         }
     }
-    let (results, memory) = writer.call.write(records, memory).await?;
+    drop(text);
+    memory.shrink_to(tally.total.cost() + outcomes.failures.len() * Size::of_one(0).cost());
+    let write = async move {
+        let mut results = Vec::new();
+        let mut pipeline = Pipeline::new(&writer.call, |result| results.push(result));
+        for record in records {
+            pipeline.push(Ok(record)).await;
+        }
+        pipeline.finish().await;
+        Ok((results, memory))
+    };
+    let (results, memory) = detached(write).await?;
     for ((id, parts), result) in pending.into_iter().zip(results) {
         match result {
             Ok(delivery) => outcomes
@@ -71,14 +89,12 @@ pub async fn batch(mut writer: Writer, body: Body) -> Result<Response, Error> {
     Ok(media::respond(StatusCode::MULTI_STATUS, &outcomes, Some(memory)))
 }
 
-fn ids(entries: &[&RawValue]) -> Result<Vec<String>, Error> {
+fn ids(entries: &[&str]) -> Result<Vec<String>, Error> {
     #[derive(Deserialize)]
     struct Entry {
         id: String,
     }
-    let id = |entry: &&RawValue| {
-        Some(serde_json::from_str::<Entry>(entry.get()).ok()?.id).filter(|id| (1..=ID_BYTES_MAX).contains(&id.len()))
-    };
+    let id = |entry: &&str| Some(parse::<Entry>(entry).ok()?.id).filter(|id| (1..=ID_BYTES_MAX).contains(&id.len()));
     let problem = match entries.iter().map(id).collect::<Option<Vec<String>>>() {
         None => format!("each entry needs an id, which is a string of 1 to {ID_BYTES_MAX} bytes"),
         Some(ids) if ids.is_empty() => "entries must not be empty".to_owned(),

@@ -1,13 +1,14 @@
 //! Version 3: each record names its own format and schema, and succeeds or fails alone.
 
+mod backlog;
 mod batch;
 mod request;
-mod splitter;
 mod stream;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use klamm_body::json::{Object, parse};
 use klamm_client::{Delivery, PartitionId, ProducerRecord};
 use klamm_metadata::config::RecordPart;
 use serde::Serialize;
@@ -84,7 +85,8 @@ impl Writer {
         })
     }
 
-    async fn encode(&mut self, mut asked: Record<'_>) -> Result<(ProducerRecord, Parts), Error> {
+    async fn encode(&mut self, text: &str) -> Result<(ProducerRecord, Parts), Error> {
+        let mut asked: Record<'_> = parse(text)?;
         let limits = self.call.proxy.limits;
         let mut record = ProducerRecord {
             partition: asked.partition_id.map(PartitionId),
@@ -101,11 +103,14 @@ impl Writer {
             (RecordPart::Key, asked.key, &mut record.key),
             (RecordPart::Value, asked.value, &mut record.value),
         ] {
-            let Some(data) = data else { continue };
+            let Some(Object(data)) = data else { continue };
             let encoder = self.encoder(part, &data).await.map_err(|error| error.at(part.name()))?;
             *bytes = encoder
                 .encode(data.data, &limits)
                 .map_err(|error| error.at(part.name()))?;
+            if let Some(bytes) = bytes {
+                encoder.keep_header_framing(part, bytes, &mut record.headers);
+            }
             parts[part as usize] = Some(Encoded {
                 format: encoder.format,
                 schema: encoder.schema.map(|schema| SchemaVersion {

@@ -1,5 +1,6 @@
 //! The JSON of a v3 record.
 
+use klamm_body::json::{Array, Object, number, parse, present};
 use klamm_client::{Header, Timestamp};
 use klamm_metadata::config::SubjectStrategy;
 use klamm_registry::Selector;
@@ -8,13 +9,12 @@ use serde_json::value::RawValue;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::body::{List, number, present};
 use crate::encoding::{Encoder, Format, inline_schema};
 use crate::error::{BAD_REQUEST, Error};
 use crate::limits::Limits;
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object with a key or a value")]
+#[serde(deny_unknown_fields)]
 pub struct Record<'a> {
     /// A batch reads the ids of its entries in advance.
     #[serde(rename = "id")]
@@ -23,15 +23,15 @@ pub struct Record<'a> {
     pub partition_id: Option<i32>,
     timestamp: Option<String>,
     #[serde(borrow)]
-    headers: Option<List<RecordHeader<'a>>>,
+    headers: Option<Array<'a>>,
     #[serde(borrow)]
-    pub key: Option<Data<'a>>,
+    pub key: Option<Object<Data<'a>>>,
     #[serde(borrow)]
-    pub value: Option<Data<'a>>,
+    pub value: Option<Object<Data<'a>>>,
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object with a name and a value")]
+#[serde(deny_unknown_fields)]
 struct RecordHeader<'a> {
     name: String,
     #[serde(borrow)]
@@ -39,7 +39,7 @@ struct RecordHeader<'a> {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object with a type and data")]
+#[serde(deny_unknown_fields)]
 pub struct Data<'a> {
     #[serde(rename = "type")]
     pub format: Option<Format>,
@@ -85,19 +85,18 @@ impl Record<'_> {
         let Some(headers) = self.headers.take() else {
             return Ok(Vec::new());
         };
-        let decode = |(index, header): (usize, RecordHeader<'_>)| {
+        let decode = |(index, text): (usize, &str)| {
+            if index == limits.items {
+                return Err(Error::too_large("the request", limits.items, "headers"));
+            }
+            let header: RecordHeader<'_> = parse(text)?;
             let value = Encoder::plain(Format::Binary).encode(header.value, limits);
             Ok(Header {
                 key: header.name.into(),
                 value: value.map_err(|error| error.at(format_args!("headers[{index}]")))?,
             })
         };
-        headers
-            .at_most(limits.items, "headers")?
-            .into_iter()
-            .enumerate()
-            .map(decode)
-            .collect()
+        headers.enumerate().map(decode).collect()
     }
 }
 

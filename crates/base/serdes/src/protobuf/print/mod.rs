@@ -22,19 +22,21 @@ const FIELD_MAX: i32 = 536_870_911;
 const VALUE_MAX: i32 = i32::MAX;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub enum Form {
     AsWritten,
-    /// Sorted where the order means nothing.
+    /// Like `AsWritten`, but every map is written as `map<…>`.
+    WithShortMaps,
+    /// Like `WithShortMaps`, and sorted where the order means nothing.
     Sorted,
 }
 
-pub fn print(linked: &Linked, order: Order) -> String {
+pub fn print(linked: &Linked, form: Form) -> String {
     let pool = linked.file.parent_pool();
     let mut printer = Printer {
         linked,
         pool,
         names: Names::new(pool.file_descriptor_protos()),
-        order,
+        form,
         out: String::new(),
         indent: 0,
         start: 0,
@@ -48,7 +50,7 @@ struct Printer<'a> {
     linked: &'a Linked,
     pool: &'a DescriptorPool,
     names: Names,
-    order: Order,
+    form: Form,
     out: String,
     indent: usize,
     /// Where the innermost block begins.
@@ -122,13 +124,18 @@ impl Printer<'_> {
         }
     }
 
+    /// Whether this is the full name of a map entry that is printed as a message.
+    fn spells(&self, name: &str) -> bool {
+        self.form == Form::AsWritten && self.linked.spelled_entries.contains(name)
+    }
+
     fn is_proto3(&self) -> bool {
         self.linked.file.syntax() == prost_reflect::Syntax::Proto3
     }
 
     fn sorted<'v, T, K: Ord>(&self, values: impl IntoIterator<Item = &'v T>, key: impl Fn(&T) -> K) -> Vec<&'v T> {
         let mut values: Vec<&T> = values.into_iter().collect();
-        if self.order == Order::Sorted {
+        if self.form == Form::Sorted {
             values.sort_by_key(|value| key(value));
         }
         values
@@ -167,8 +174,11 @@ impl Printer<'_> {
             .as_ref()
             .and_then(|_| self.pool.get_message_by_name(name));
         self.options(name, name, options.map(|descriptor| descriptor.options()));
+        if self.spells(name) {
+            self.line("option map_entry = true;");
+        }
 
-        let mut nested = Nested::new(message);
+        let mut nested = Nested::new(message, |entry| self.spells(&join(name, entry)));
         let mut plain = Vec::new();
         let mut oneofs: Vec<Vec<&FieldDescriptorProto>> = vec![Vec::new(); message.oneof_decl.len()];
         for field in self.sorted(&message.field, |field| field.number()) {
@@ -326,7 +336,7 @@ impl Printer<'_> {
             return None;
         };
         let types = || format!("map<{}, {}>", self.type_name(scope, key), self.type_name(scope, value));
-        entry.is_map_entry().then(types)
+        (entry.is_map_entry() && !self.spells(entry.full_name())).then(types)
     }
 
     fn enumeration(&mut self, scope: &str, definition: &EnumDescriptorProto) {

@@ -19,13 +19,13 @@ pub struct Nested<'a> {
 }
 
 impl<'a> Nested<'a> {
-    pub fn new(message: &'a DescriptorProto) -> Nested<'a> {
+    pub fn new(message: &'a DescriptorProto, is_spelled: impl Fn(&str) -> bool) -> Nested<'a> {
         let groups = message.field.iter().filter(|field| field.r#type() == Type::Group);
         let groups: HashSet<&str> = groups.map(local_type).collect();
         let mut visible = Vec::new();
         let mut before = Vec::new();
         for nested in &message.nested_type {
-            if is_map_entry(nested) || groups.contains(nested.name()) {
+            if (is_map_entry(nested) && !is_spelled(nested.name())) || groups.contains(nested.name()) {
                 before.push(visible.len());
             } else {
                 visible.push(nested);

@@ -11,9 +11,8 @@ use std::collections::HashMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
-use super::indexes;
 use super::similar_fields::declared;
 use super::wire::{self, Value};
 use crate::PayloadError;
@@ -29,11 +28,7 @@ pub const TYPE: &str = "@type";
 const DEPTH_MAX: usize = 100;
 const JSON_BYTES_MAX: usize = 64 << 20;
 
-pub fn to_json(file: &FileDescriptor, payload: &[u8]) -> Result<String, PayloadError> {
-    let (indexes, bytes) = indexes::read(payload)?;
-    let message = indexes::find(file, &indexes);
-    let message =
-        message.ok_or_else(|| PayloadError::new(format!("the schema has no message with the index {indexes:?}")))?;
+pub fn to_json(message: &MessageDescriptor, indexes: &[usize], bytes: &[u8]) -> Result<String, PayloadError> {
     let mut writer = Writer {
         out: String::new(),
         depth: 0,
@@ -41,9 +36,9 @@ pub fn to_json(file: &FileDescriptor, payload: &[u8]) -> Result<String, PayloadE
         defaults: 100_000 + 20 * bytes.len(),
     };
     if indexes == [0] {
-        writer.message(&message, bytes)?;
+        writer.message(message, bytes)?;
     } else {
-        writer.object(&message, bytes, Some(message.full_name()))?;
+        writer.object(message, bytes, Some(message.full_name()))?;
     }
     Ok(writer.out)
 }

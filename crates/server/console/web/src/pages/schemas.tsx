@@ -159,8 +159,9 @@ export function Register({ latest, onClose, onDone }: { latest?: Version; onClos
       const tested = await send<Tested>("POST", address, body);
       if (!tested.is_compatible) setProblems(tested.messages ?? []);
     }
-    await send("POST", path`subjects/${subject}/versions`, body);
+    const { warnings } = await send<{ warnings?: string[] }>("POST", path`subjects/${subject}/versions`, body);
     tell("The schema has been registered.");
+    if (warnings) tell(`Warning: ${warnings.join("; ")}`, true);
     onDone?.();
     go(path`#/schemas/${subject}`);
   };

@@ -30,6 +30,8 @@ interface Typed {
   subject: string;
   /** The format of the topic's schema, if it has one. */
   topicFormat?: string | undefined;
+  /** The bytes of a copy's original in hexadecimal, until the copy is edited. They keep the schema id and unknown fields. */
+  original?: string | undefined;
 }
 
 const FORMAT_OF_TYPE: Record<string, string> = { AVRO: "avro", PROTOBUF: "protobuf", JSON: "json-schema" };
@@ -42,6 +44,11 @@ interface Draft {
   headers: { name: string; value: string | null; format: string }[];
 }
 
+type Part = "key" | "value";
+
+const schemaHeader = (headers: Draft["headers"], part: Part): Draft["headers"][number] | undefined =>
+  headers.filter(({ name }) => name === `__${part}_schema_id`).pop();
+
 const typed = (subject: string, isNull = false): Typed => ({ text: "", format: "text", isNull, subject });
 
 function empty(topic: string): Draft {
@@ -53,11 +60,12 @@ async function copy(shown: Shown | null, address: string, subject: string): Prom
   if (shown === null) return typed(subject, true);
   const { format, truncated } = shown;
   const text = truncated ? await (await ask("GET", `${address}?format=${format}`)).text() : shown.text;
-  return { ...typed(subject), text, format };
+  const original = WITH_SCHEMA.has(format) ? await wholeBytes("hex", address) : undefined;
+  return { ...typed(subject), text, format, original };
 }
 
-/** The bytes of a header as text, in one of the two formats in which headers are shown. */
-async function wholeHeader(format: string, address: string): Promise<string> {
+/** The bytes at an address, in hexadecimal or as text. */
+async function wholeBytes(format: string, address: string): Promise<string> {
   const answer = await ask("GET", address);
   if (format !== "hex") return answer.text();
   const bytes = new Uint8Array(await answer.arrayBuffer());
@@ -71,7 +79,7 @@ async function draftOf(topic: string, from: Message): Promise<Draft> {
     copy(from.value, `${address}/value`, `${topic}-value`),
   ]);
   const headers = from.headers.map(async ({ name, value }, index) => {
-    const text = value?.truncated ? await wholeHeader(value.format, `${address}/headers/${index}`) : value?.text;
+    const text = value?.truncated ? await wholeBytes(value.format, `${address}/headers/${index}`) : value?.text;
     return { name, value: text ?? null, format: value?.format ?? "text" };
   });
   return { partition: String(from.partition), key, value, headers: await Promise.all(headers) };
@@ -110,6 +118,14 @@ export function SendDialog({ topic, from, onClose, onSent }: Props): JSX.Element
     firstDraft(topic, from, setProblem).then(setDraft, (error) => setProblem(reason(error)));
   }, []);
   const change = (part: Partial<Draft>): void => setDraft((draft) => draft && { ...draft, ...part });
+  const edit = (name: Part) => (part: Partial<Typed>) => change(draft ? { [name]: { ...draft[name], ...part, original: undefined } } : {});
+  const editHeaders = (headers: Draft["headers"]): void => {
+    change({ headers });
+    for (const name of ["key", "value"] as const) {
+      // The original bytes fit only the original framing.
+      if (draft && schemaHeader(headers, name) !== schemaHeader(draft.headers, name)) edit(name)({});
+    }
+  };
   const submit = async (): Promise<void> => {
     if (draft === undefined) return;
     const place = await send<{ partition: number; offset: string }>("POST", path`api/topics/${topic}/messages`, body(draft));
@@ -129,9 +145,9 @@ export function SendDialog({ topic, from, onClose, onSent }: Props): JSX.Element
       {draft === undefined && problem === undefined && <Loading />}
       {draft && (
         <>
-          <Text name="Key" rows={1} of={draft.key} change={(part) => change({ key: { ...draft.key, ...part } })} />
-          <Text name="Value" rows={8} isFirst of={draft.value} change={(part) => change({ value: { ...draft.value, ...part } })} />
-          <Headers of={draft.headers} onChange={(headers) => change({ headers })} />
+          <Text name="Key" rows={1} of={draft.key} hasHeader={!!schemaHeader(draft.headers, "key")} change={edit("key")} />
+          <Text name="Value" rows={8} isFirst of={draft.value} hasHeader={!!schemaHeader(draft.headers, "value")} change={edit("value")} />
+          <Headers of={draft.headers} onChange={editHeaders} />
           <Field
             label="Partition"
             inputMode="numeric"
@@ -151,11 +167,11 @@ function body({ partition, key, value, headers }: Draft): Record<string, unknown
   if (partition !== "" && !/^\d{1,9}$/.test(partition)) throw new Error("The partition must be a number, or empty.");
   return {
     partition: partition === "" ? undefined : Number(partition),
-    key: key.isNull ? null : key.text,
-    keyFormat: key.format,
+    key: key.isNull ? null : (key.original ?? key.text),
+    keyFormat: key.original === undefined ? key.format : "hex",
     keySchema: subject(key),
-    value: value.isNull ? null : value.text,
-    valueFormat: value.format,
+    value: value.isNull ? null : (value.original ?? value.text),
+    valueFormat: value.original === undefined ? value.format : "hex",
     valueSchema: subject(value),
     headers: headers.filter(({ name }) => name !== ""),
   };
@@ -165,11 +181,13 @@ interface TextProps {
   name: string;
   rows: number;
   isFirst?: boolean;
+  /** Whether a header names the schema. */
+  hasHeader: boolean;
   of: Typed;
   change: (part: Partial<Typed>) => void;
 }
 
-function Text({ name, rows, isFirst, of, change }: TextProps): JSX.Element {
+function Text({ name, rows, isFirst, hasHeader, of, change }: TextProps): JSX.Element {
   const field = useRef<HTMLTextAreaElement>(null);
   // The field appears after the dialog has opened, which is too late for `autofocus`.
   useEffect(() => void (isFirst && field.current?.focus()), []);
@@ -178,7 +196,8 @@ function Text({ name, rows, isFirst, of, change }: TextProps): JSX.Element {
       <legend>{name}</legend>
       <div class="bar">
         <Select label="Format" value={of.format} of={ALL_FORMATS} onChange={(format) => change({ format })} />
-        {WITH_SCHEMA.has(of.format) && (
+        {WITH_SCHEMA.has(of.format) && hasHeader && <span>The header names the schema.</span>}
+        {WITH_SCHEMA.has(of.format) && !hasHeader && (
           <label class="select">
             <span>Subject</span>
             <input value={of.subject} spellcheck={false} onInput={(event) => change({ subject: event.currentTarget.value })} />
@@ -195,7 +214,7 @@ function Text({ name, rows, isFirst, of, change }: TextProps): JSX.Element {
       <textarea
         aria-label={name}
         ref={field}
-        placeholder={WITH_SCHEMA.has(of.format) && !of.isNull ? "JSON, to be serialised with the subject's latest schema" : ""}
+        placeholder={WITH_SCHEMA.has(of.format) && !of.isNull && !hasHeader ? "JSON, to be serialised with the subject's latest schema" : ""}
         rows={rows}
         spellcheck={false}
         disabled={of.isNull}

@@ -81,6 +81,7 @@ pub fn delete_version(
             id: found.version.id,
             content: found.version.content.clone(),
             deleted: true,
+            keeps_map_style: found.version.keeps_map_style,
         };
         let records = vec![Record::Schema {
             subject: found.subject,

@@ -103,7 +103,9 @@ pub fn register(
         if !mode.is_import() {
             content.state_version(found.number);
         }
-        content.means(&found.version.content, found.number) && wanted.admits(found)
+        content.means(&found.version.content, found.number)
+            && wanted.admits(found)
+            && submitted.has_same_indexes(state, schemas, found)
     };
     if let Some(found) = submitted.find(state, schemas, &present, &accepts) {
         return Ok(Decision::nothing(found));
@@ -133,19 +135,25 @@ pub fn register(
     let content = content_to_store(state, schemas, submitted, owner);
     state.check_room_for_context(context)?;
     let id = choose_id(state, subject, wanted, &content)?;
-    Ok(Decision {
-        records: records(state, subject, number, id, &content),
+    let version = Version {
+        id,
+        guid: content.guid(),
+        content,
+        deleted: false,
+        keeps_map_style: schema.map_style().is_some() && !mode.is_import(),
+    };
+    Ok(adding(state, subject, number, version))
+}
+
+fn adding(state: &State, subject: &str, number: i32, version: Version) -> Decision<Found> {
+    Decision {
+        records: records(state, subject, number, &version),
         reply: Found {
             subject: Arc::from(subject),
             number,
-            version: Arc::new(Version {
-                id,
-                guid: content.guid(),
-                content,
-                deleted: false,
-            }),
+            version: Arc::new(version),
         },
-    })
+    }
 }
 
 fn next_version(state: &State, subject: &str) -> i32 {
@@ -155,7 +163,9 @@ fn next_version(state: &State, subject: &str) -> i32 {
 
 /// An id has a single text, so a schema that shares the id of `owner` is stored with the text of `owner`.
 fn content_to_store(state: &State, schemas: &Schemas, submitted: Submitted, owner: Option<Found>) -> Content {
-    let accepts = |content: Content, found: &Found| content == found.version.content;
+    let accepts = |content: Content, found: &Found| {
+        content == found.version.content && submitted.has_same_indexes(state, schemas, found)
+    };
     let same = submitted.find(state, schemas, owner.as_slice(), &accepts);
     same.map_or(submitted.content, |found| found.version.content.clone())
 }
@@ -207,7 +217,8 @@ fn choose_id(state: &State, subject: &str, wanted: &Wanted, content: &Content) -
     }
 }
 
-fn records(state: &State, subject: &str, number: i32, id: u32, content: &Content) -> Vec<Record> {
+fn records(state: &State, subject: &str, number: i32, version: &Version) -> Vec<Record> {
+    let id = version.id;
     let mut records = Vec::new();
     let context = subject::split(subject).0;
     if state.contexts().all(|known| known != context) {
@@ -241,8 +252,9 @@ fn records(state: &State, subject: &str, number: i32, id: u32, content: &Content
         version: number,
         value: Some(Registered {
             id,
-            content: content.clone(),
+            content: version.content.clone(),
             deleted: false,
+            keeps_map_style: version.keeps_map_style,
         }),
     });
     records

@@ -2,7 +2,7 @@
 //!
 //! Another registry may have stored a different text for the same schema, so schemas are compared as parsed.
 
-use klamm_serdes::{Schema, SchemaType};
+use klamm_serdes::{MapStyle, Schema, SchemaType};
 
 use super::super::queries::flag;
 use super::super::schemas::{Schemas, parse};
@@ -45,6 +45,17 @@ impl Submitted {
             schema,
             is_normalized,
         }
+    }
+
+    /// Whether Java's consumers would read the submitter's message indexes correctly from an equivalent stored version.
+    pub fn has_same_indexes(&self, state: &State, schemas: &Schemas, found: &Found) -> bool {
+        let has_entries = |schema: &Result<Schema, _>| {
+            schema
+                .as_ref()
+                .is_ok_and(|schema| schema.map_style() == Some(MapStyle::Entries))
+        };
+        !found.version.keeps_map_style
+            || has_entries(&schemas.of(state, found)) == (has_entries(&self.schema) && !self.is_normalized)
     }
 
     /// The last of `versions` that has this schema; identical text takes precedence. `accepts` compares the rest: it

@@ -2,7 +2,7 @@
 
 use klamm_serdes::json_text::Scanner;
 
-use crate::error::{BAD_REQUEST, Error};
+use crate::Error;
 
 #[derive(Default)]
 pub struct Splitter {
@@ -15,10 +15,7 @@ impl Splitter {
     /// with the object.
     pub fn feed(&mut self, chunk: &[u8]) -> Result<Option<usize>, Error> {
         if self.depth == 0 && !chunk.starts_with(b"{") {
-            return Err(Error::new(
-                BAD_REQUEST,
-                "the body must consist of JSON objects, with only whitespace between them",
-            ));
+            return Err(Error::NotAnObject);
         }
         for (at, &byte) in chunk.iter().enumerate() {
             match (self.scanner.is_outside(byte), byte) {
