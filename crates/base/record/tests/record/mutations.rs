@@ -1,7 +1,7 @@
 //! Tests that damaged batches never cause a panic, an endless loop or an unlimited allocation.
 //!
-//! It uses the same files (`tests/corpus`) and the same entry function as the fuzz target, but needs no nightly
-//! compiler. A failure prints its seed. Set `KLAMM_SEED` to repeat it and `KLAMM_ROUNDS` to run for longer.
+//! It uses the same files (`tests/corpus`) and the same entry function as the fuzz target.
+//! A failure prints its seed. Set `KLAMM_SEED` to repeat it and `KLAMM_ROUNDS` to run for longer.
 
 use bytes::Bytes;
 use klamm_record::{HEADER_SIZE, LOG_OVERHEAD, crc32c};
