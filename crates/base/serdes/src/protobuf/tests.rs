@@ -67,6 +67,7 @@ message Order {
     NEW = 0;
     FRESH = 0;
     SOLD = 2 [deprecated = true];
+    LOST = -1;
   }
 }
 message Empty {}

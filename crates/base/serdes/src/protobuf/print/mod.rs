@@ -352,7 +352,15 @@ impl Printer<'_> {
             let options = definition.options.as_ref().and(descriptor);
             printer.options(&name, &name, options.map(|descriptor| descriptor.options()));
             printer.gap = true;
-            for value in printer.sorted(&definition.value, |value| (value.number(), value.name().to_owned())) {
+            // In proto3, zero must precede even the negative values.
+            let is_proto3 = printer.is_proto3();
+            for value in printer.sorted(&definition.value, |value| {
+                (
+                    is_proto3 && value.number() != 0,
+                    value.number(),
+                    value.name().to_owned(),
+                )
+            }) {
                 let name = join(scope, value.name());
                 let options = value.options.as_ref().and(descriptor);
                 let options = options.and_then(|descriptor| descriptor.get_value_by_name(value.name()));
