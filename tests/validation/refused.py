@@ -1,6 +1,7 @@
 """Prints how an idempotent producer behaves after a refusal. The topic must refuse every value but null.
 
-continues: a later record is stored. commits: the transaction commits anyway. recovers: after an abort, the next one commits.
+continues: a later record is stored. commits: the transaction commits anyway.
+recovers: after an abort, the next one commits.
 
 Arguments: LIBRARY BOOTSTRAP TOPIC
 """
