@@ -46,7 +46,7 @@ def over_http(cluster: Cluster, count: int) -> float:
     def send(topic: str) -> None:
         with closing(http.client.HTTPConnection(*cluster.nodes[1].http)) as connection:
             for _ in range(requests):
-                connection.request("POST", f"/topics/{topic}", body, {"Content-Type": "application/json"})
+                connection.request("POST", f"/topics/{topic}", body, {"Content-Type": "application/vnd.kafka.v2+json"})
                 assert connection.getresponse().read().count(b'"error":null') == HTTP_RECORDS
 
     with prepared(cluster, {}) as topic, ThreadPoolExecutor(HTTP_CONNECTIONS) as threads:
