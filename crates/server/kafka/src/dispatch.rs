@@ -69,7 +69,7 @@ async fn handle(client: &Client, request: &Request, served: Served) -> Answer {
         ApiKey::ApiVersions => api::api_versions::answer(client, request, served),
         ApiKey::Metadata => api::metadata::metadata(client, request).await,
         ApiKey::DescribeCluster => api::metadata::describe_cluster(client, request),
-        ApiKey::DescribeTopicPartitions => api::describe_topic_partitions::answer(client, request).await,
+        ApiKey::DescribeTopicPartitions => api::describe_topic_partitions::answer(client, request),
         ApiKey::SaslHandshake => api::sasl::handshake(client, request),
         ApiKey::SaslAuthenticate => api::sasl::authenticate(client, request).await,
         ApiKey::DescribeUserScramCredentials => api::users::describe(client, request),

@@ -164,7 +164,8 @@ fn sync(draft: &mut Draft<'_>, call: &Sync) -> Result<Synced, ErrorCode> {
     {
         return Err(ErrorCode::InconsistentGroupProtocol);
     }
-    if group.epoch > member.epoch && member.state != MemberState::Unrevoked {
+    // While the assignment interval defers a new target, another join would get the same assignment.
+    if group.target_epoch > member.epoch && member.state != MemberState::Unrevoked {
         let wait = member.rebalance_timeout();
         arm_join(draft, &call.member, wait);
         return Err(ErrorCode::RebalanceInProgress);

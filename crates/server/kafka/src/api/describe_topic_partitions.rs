@@ -13,7 +13,6 @@ use klamm_wire::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponsePartition,
     DescribeTopicPartitionsResponseTopic, WriteObstacle,
 };
-use klamm_wire::metadata_request::MetadataRequestTopic;
 
 use crate::access::{Access, Resource};
 use crate::context::Client;
@@ -21,9 +20,8 @@ use crate::net::request::{Answer, Request};
 use crate::topics::OPERATIONS_NOT_ASKED;
 
 use super::brokers::{self, ids};
-use super::metadata::names_leader;
 
-pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
+pub(crate) fn answer(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: DescribeTopicPartitionsRequest<'_> = request.decode(&body)?;
     if let Some(code) = refusal(&asked) {
@@ -33,7 +31,6 @@ pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
             ..Default::default()
         });
     }
-    hold(client, &asked).await;
     let (image, access) = (client.image(), client.access());
     let limit = usize::try_from(asked.response_partition_limit).unwrap_or(0);
     let mut pager = Pager {
@@ -90,18 +87,6 @@ pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
         next_cursor,
         ..Default::default()
     })
-}
-
-/// Kafka's tools check here that a partition has a leader, and would then wait for a stopped one until their timeout.
-async fn hold(client: &Client, asked: &DescribeTopicPartitionsRequest<'_>) {
-    let concerns = |image: &Image, suspect| {
-        let named = Vec::from_iter(asked.topics.iter().map(|topic| MetadataRequestTopic {
-            name: Some(topic.name),
-            ..Default::default()
-        }));
-        names_leader(client, image, (!named.is_empty()).then_some(&named), suspect)
-    };
-    client.hold(concerns).await;
 }
 
 fn refusal(asked: &DescribeTopicPartitionsRequest<'_>) -> Option<ErrorCode> {

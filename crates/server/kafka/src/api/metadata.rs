@@ -97,12 +97,7 @@ pub(crate) async fn metadata(client: &Client, request: &Request) -> Answer {
 }
 
 /// Whether the response would name this broker as a leader. `named` is `None` in a request for all topics.
-pub(super) fn names_leader(
-    client: &Client,
-    image: &Image,
-    named: Option<&[MetadataRequestTopic<'_>]>,
-    broker: NodeId,
-) -> bool {
+fn names_leader(client: &Client, image: &Image, named: Option<&[MetadataRequestTopic<'_>]>, broker: NodeId) -> bool {
     let access = client.access();
     let is_led = |id: TopicId| {
         image.live_topic(id).is_some_and(|topic| {

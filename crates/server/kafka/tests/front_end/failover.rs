@@ -5,7 +5,7 @@ use std::time::Duration;
 use klamm_metadata_records::metadata::Cause;
 use klamm_types::{NodeId, TopicId, TopicPartition};
 use klamm_wire::metadata_request::MetadataRequestTopic;
-use klamm_wire::{DescribeTopicPartitionsRequest, FindCoordinatorRequest, ListGroupsRequest, MetadataRequest};
+use klamm_wire::{FindCoordinatorRequest, ListGroupsRequest, MetadataRequest};
 
 use crate::client::{Client, Front, Reply, no_topics};
 use crate::fake::Fake;
@@ -61,7 +61,6 @@ fn fail_over(front: &Front, cause: Cause) {
 async fn only_requests_that_concern_the_suspect_wait_for_the_failover() {
     let front = front(FOREVER).await;
     let mut asking = held(&front, &metadata_of("t"), 12).await;
-    let mut describing = held(&front, &DescribeTopicPartitionsRequest::default(), 0).await;
     let mut producer = held(&front, &produce_of("t", 0, batch(b"v"), -1), 12).await;
     let mut consumer = held(&front, &fetch_of("t", 0, 0), 12).await;
     assert!(
@@ -76,7 +75,6 @@ async fn only_requests_that_concern_the_suspect_wait_for_the_failover() {
 
     fail_over(&front, Cause::ProcessEnded);
     assert_eq!(leader(&asking.receive(12).await.unwrap()), 1);
-    assert!(describing.receive(0).await.is_some());
     assert!(producer.receive(12).await.is_some() && consumer.receive(12).await.is_some());
 }
 
