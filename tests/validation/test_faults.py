@@ -91,7 +91,7 @@ def librdkafka(cluster, topic, is_transactional, stop):
     """Yields the ids that were acknowledged or committed, for each round."""
     serialise = AvroSerializer(registry(cluster), json.dumps(ORDER))
     # If a leader dies around a refusal, librdkafka may keep a batch until this timeout.
-    more = {"transactional_id": topic, "transaction_timeout_ms": 15_000} if is_transactional else {}
+    more = {"transactional_id": topic, "message_timeout_ms": 15_000} if is_transactional else {}
     writer = Writer(cluster, topic, enable_idempotence=True, batch_num_messages=2, linger_ms=0, **more)
     if is_transactional:
         writer.producer.init_transactions(TIMEOUT)
