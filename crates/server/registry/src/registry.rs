@@ -101,8 +101,8 @@ impl Registry {
         }
     }
 
-    /// What payload validation cannot enforce in a version that was just registered. Serialisers show no warnings, so
-    /// those of a version that was absent `before` are also logged.
+    /// Lists the constraints that payload validation cannot enforce. Serialisers show no warnings, so the list is also
+    /// logged if the version is missing from `before`.
     pub(crate) async fn warnings(&self, before: &State, found: &Found) -> Vec<String> {
         if found.version.content.schema_type != SchemaType::Json {
             return Vec::new();

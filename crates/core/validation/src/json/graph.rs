@@ -1,7 +1,7 @@
 //! Turns a schema's constraints into the document that the validator compiles.
 //!
 //! A missing constraint must never refuse a payload. Under `not`, `oneOf` and `if`, a subschema that matches too much
-//! would do that, so those keywords are weakened around it.
+//! can make a valid payload fail, so the enclosing keyword is weakened.
 
 use klamm_serdes::constraints::{Child, Place, Subschema};
 use serde_json::{Map, Value, json};

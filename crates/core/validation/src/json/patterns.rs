@@ -1,4 +1,4 @@
-//! Translates a schema's patterns for the validator, and removes those that cannot be compiled within the limits.
+//! Translates a schema's patterns for the validator, and removes each pattern that exceeds the limits or is unsupported.
 //!
 //! JSON Schema prescribes JavaScript's strict syntax, but most schemas are tested only with Java or Python.
 

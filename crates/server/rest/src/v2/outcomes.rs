@@ -1,4 +1,4 @@
-//! The results of a v2 request. Their JSON can be larger than the request, so it is written as the client reads it.
+//! The results of a v2 request. The response can be larger than the request, and is therefore streamed.
 
 use std::convert::Infallible;
 
