@@ -21,6 +21,7 @@ DROPPING = ["confluent-kafka==2.10.0", "confluent-kafka"]
 LIBRARIES = [*UNPROMPTED, *PROMPTED, DROPPING[0]]
 INSTANCES = {"produce": 3, "consume": 3, "admin": 5}
 WATCH_SECONDS = 12
+OUTAGE_SECONDS = 3
 # The kill may interrupt an admin client's call, which then takes its timeout of 2 s.
 TOLERANCE_SECONDS = {"produce": 1.5, "consume": 1.5, "admin": 3}
 
@@ -76,6 +77,34 @@ def test_bystanders_pause_no_longer_than_without_holds(library):
                 assert not one.troubles, one.client
                 for partition in one.partitions:
                     check(cluster, one, partition)
+
+
+@pytest.mark.parametrize("library", selected(["confluent-kafka==2.0.2", *DROPPING]))
+def test_a_second_kill_finds_no_client_backing_off_from_the_first_victim(library):
+    with ExitStack() as stack:
+        (control, control_scene), (cluster, scene) = start(stack, **CONTROL), start(stack)
+        for each in (control_scene, scene):
+            for role in ("produce", "consume") * 4:
+                each.start(Client(library, role), coordinator=SURVIVORS[1])
+            each.wait_until_steady()
+        began = time.monotonic()
+        for each in (control, cluster):
+            each.kill(VICTIM)
+        # The clients' backoff grows with each refused connection.
+        time.sleep(OUTAGE_SECONDS)
+        for each in (cluster, control):
+            each.heal()
+            each.kill(SURVIVORS[0])
+        for each in (control_scene, scene) * 2:
+            each.wait_until_steady()
+        ended = time.monotonic()
+        pauses, usual = (
+            sorted(round(one.longest_pause(began, ended), 1) for one in each.running) for each in (scene, control_scene)
+        )
+        print(f"{library}: pauses of {pauses} s, and {usual} s in the control")
+        assert max(pauses) <= max(usual) + TOLERANCE_SECONDS["consume"]
+        # The control's elections are the same, so a long backoff would not stand out against the control.
+        assert max(pauses) < OUTAGE_SECONDS
 
 
 def start_processor(scene, library, group_at, transaction_at, settings=""):

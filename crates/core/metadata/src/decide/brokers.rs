@@ -65,7 +65,7 @@ pub fn fence(overlay: &mut Overlay, fence: &Fence) -> bool {
         ..Why::new(fence.cause, &fence.evidence).about(broker)
     };
     change_broker(overlay, broker, why, |change| change.fenced = true);
-    let mut successors = Successors::of(broker);
+    let mut successors = Successors::of(overlay, broker);
     // This also deposes it.
     for key in overlay.partitions_where(|_, state| state.isr.contains(&broker)) {
         let successor = successors.choose(overlay.image(), key);
@@ -136,7 +136,7 @@ fn relieve(overlay: &mut Overlay, broker: NodeId) {
     if stopping == Some(false) {
         change_broker(overlay, broker, why, |change| change.in_controlled_shutdown = true);
     }
-    let mut successors = Successors::of(broker);
+    let mut successors = Successors::of(overlay, broker);
     for key in overlay.partitions_where(|_, state| state.isr.contains(&broker)) {
         let leaves = can_do_without(overlay.image(), key, broker);
         let successor = successors.choose(overlay.image(), key);
@@ -209,7 +209,7 @@ fn mark_disk(overlay: &mut Overlay, request: &ReportDiskFullRequest) -> Result<(
     let mut keys = overlay.partitions_where(|_, state| is_full(state) && state.isr.contains(&broker));
     // A group history that went first would return to its coordinator.
     keys.sort_by_cached_key(|&key| overlay.image().is_group_history(key));
-    let mut successors = Successors::of(broker);
+    let mut successors = Successors::of(overlay, broker);
     for key in keys {
         let successor = successors.choose(overlay.image(), key);
         overlay.change(key, why, |draft| draft.prefer = successor);
@@ -370,7 +370,7 @@ fn take_out_damaged(overlay: &mut Overlay, request: &ReportDamageRequest) -> Res
         let why = Why::new(Cause::Directory, evidence).about(broker);
         disqualify(overlay, key, broker, why);
     }
-    let mut successors = Successors::of(broker);
+    let mut successors = Successors::of(overlay, broker);
     for (key, directory, replica) in damaged {
         // Errors of a failed disk say nothing about the log, which is checked when the disk returns.
         let state = overlay.image().partition(key.topic, key.partition);

@@ -150,7 +150,7 @@ fn change(overlay: &mut Overlay, broker: NodeId, why: Why<'_>, edit: impl FnOnce
     new.is_behind &= new.manual().max(new.automatic()) == DemotionScope::Replicas;
     overlay.write(Record::Demotion(new));
     // Another demoted broker may have waited for this one to take over.
-    let mut successors = Successors::of(broker);
+    let mut successors = Successors::of(overlay, broker);
     for key in shared_with_demoted(overlay, broker) {
         let is_demoted = overlay.image().is_demoted(broker);
         let successor = successors.choose(overlay.image(), key).filter(|_| is_demoted);

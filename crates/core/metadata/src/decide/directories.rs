@@ -202,7 +202,7 @@ pub(super) fn fail_directories(overlay: &mut Overlay, broker: NodeId, failed: &[
             draft.disqualified.insert(broker, Some(LogEnd::OFFLINE));
         });
     }
-    let mut successors = Successors::of(broker);
+    let mut successors = Successors::of(overlay, broker);
     for key in overlay.partitions_where(|_, state| state.isr.contains(&broker) && is_affected(state)) {
         let successor = successors.choose(overlay.image(), key);
         overlay.change(key, why, |draft| {

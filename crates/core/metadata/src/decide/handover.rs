@@ -32,7 +32,7 @@ pub(super) fn successor(
             && state.elr.contains(&broker)
             && image.may_replica_lead(state, broker)
             && !image.is_replica_full(state, broker)
-            && !handed_over_at(outage, broker).is_some_and(|at| is_within(overlay, at, HAND_BACK_DELAY_MS))
+            && !handed_over_at(outage, broker).is_some_and(|at| overlay.is_within(at, HAND_BACK_DELAY_MS))
     })
 }
 
@@ -43,7 +43,7 @@ pub(super) fn was_unreachable(overlay: &Overlay, key: TopicPartition, broker: No
         let has_restarted = image
             .broker_history()
             .any(|(id, entry)| id == broker && entry.step == BrokerStep::Registered && entry.reason.at > at);
-        is_within(overlay, at, REBALANCE_DELAY_MS) && !has_restarted
+        overlay.is_within(at, REBALANCE_DELAY_MS) && !has_restarted
     })
 }
 
@@ -54,9 +54,4 @@ fn handed_over_at(history: &[PartitionEntry], broker: NodeId) -> Option<Timestam
             .rfind(|reason| reason.cause == Cause::LeaderUnreachable && reason.broker == Some(broker))?
             .at,
     )
-}
-
-/// Another controller's clock may have been ahead.
-fn is_within(overlay: &Overlay, at: Timestamp, delay_ms: i64) -> bool {
-    overlay.now().0.saturating_sub(at.0).saturating_abs() < delay_ms
 }

@@ -81,6 +81,11 @@ impl Overlay {
         self.now
     }
 
+    /// Whether `at` is less than `delay_ms` ago. It may lie in the future, if another controller's clock was ahead.
+    pub(crate) fn is_within(&self, at: Timestamp, delay_ms: i64) -> bool {
+        self.now.0.saturating_sub(at.0).saturating_abs() < delay_ms
+    }
+
     pub(crate) fn decision(&self, why: Why<'_>) -> Decision {
         Decision {
             cause: why.cause.into(),

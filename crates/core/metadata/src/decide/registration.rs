@@ -221,7 +221,7 @@ fn malformed(error: klamm_metadata_records::BadField) -> Refusal {
 
 fn settle_partitions(overlay: &mut Overlay, report: &Report, basis: Basis) {
     let broker = report.broker;
-    let mut successors = Successors::of(broker);
+    let mut successors = Successors::of(overlay, broker);
     let doubts_restarts = doubts_restarts(overlay.image());
     let mut durability: Option<(TopicId, Durability)> = None;
     for key in overlay.partitions_where(|_, state| state.replicas.contains(&broker)) {

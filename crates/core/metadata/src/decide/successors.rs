@@ -3,24 +3,41 @@
 
 use std::collections::BTreeMap;
 
-use klamm_types::{NodeId, TopicPartition};
+use klamm_metadata_records::metadata::{BrokerStep, Cause};
+use klamm_types::{NodeId, Timestamp, TopicPartition};
 
+use super::overlay::Overlay;
 use crate::image::Image;
+
+/// For this long after a kill, clients may refuse to reconnect to the broker, even if it has restarted. librdkafka
+/// retries for about three seconds, and then backs off for up to ten.
+const CLIENT_BACKOFF_MS: i64 = 15_000;
 
 /// The choices within one decision.
 pub(super) struct Successors {
     leaving: NodeId,
     received: BTreeMap<NodeId, usize>,
+    /// The time of each broker's last kill, if clients may still be backing off.
+    recent_kills: BTreeMap<NodeId, Timestamp>,
 }
 
 impl Successors {
-    pub fn of(leaving: NodeId) -> Successors {
-        let received = BTreeMap::new();
-        Successors { leaving, received }
+    pub fn of(overlay: &Overlay, leaving: NodeId) -> Successors {
+        let kills = overlay.image().broker_history().filter(|(_, entry)| {
+            entry.step == BrokerStep::Fenced
+                && entry.reason.cause == Cause::ProcessEnded
+                && overlay.is_within(entry.reason.at, CLIENT_BACKOFF_MS)
+        });
+        Successors {
+            leaving,
+            received: BTreeMap::new(),
+            recent_kills: kills.map(|(broker, entry)| (broker, entry.reason.at)).collect(),
+        }
     }
 
     /// The next leader of a partition that the broker leads: the preferred replica, or else the ISR member that has
-    /// received the fewest leaderships. `None` leaves the choice to the usual rules.
+    /// received the fewest leaderships. A recently killed broker is the last choice. `None` leaves the choice to the
+    /// usual rules.
     pub fn choose(&mut self, image: &Image, key: TopicPartition) -> Option<NodeId> {
         let state = image.partition(key.topic, key.partition)?;
         // A group history follows the leader of its offsets.
@@ -41,6 +58,7 @@ impl Successors {
             let lacks_history = companion.is_some_and(|history| !history.isr.contains(broker));
             (
                 lacks_history,
+                self.recent_kills.get(broker),
                 state.replicas.first() != Some(broker),
                 self.received.get(broker),
             )
