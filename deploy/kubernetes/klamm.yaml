@@ -100,7 +100,7 @@ spec:
       containers:
         - name: klamm
           # Give each image a new tag: Kubernetes does not notice that a tag has moved.
-          image: klamm:0.1.4
+          image: klamm:0.1.5
           args: [server]
           env:
             - name: POD_NAME
