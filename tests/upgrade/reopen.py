@@ -10,6 +10,7 @@ import time
 import features
 import kept
 import storage
+import validation
 from cluster import say, until
 from confluent_kafka import Consumer, Producer
 from contents import describe, differences, from_text
@@ -31,7 +32,7 @@ def reopen(klamm, name):
         # arrived.
         for snapshot in cluster.scratch.glob("node-*/data/idempotent-0/*.snapshot"):
             snapshot.unlink()
-        parts = [part for part in (features, storage) if part.SECTION in expected]
+        parts = [part for part in (features, validation, storage) if part.SECTION in expected]
         if features in parts:
             cluster.extra_settings += features.SETTINGS
         if storage in parts:

@@ -1,4 +1,4 @@
-"""Stored data of metadata level 9 and bucket format 1: a tier, a restore point, a deleted topic and an offset reset.
+"""Stored data of metadata level 9 and the bucket: a tier, a restore point, a deleted topic and an offset reset.
 
 contents.py describes the records of the tiered topic, which it reads from the bucket.
 """

@@ -9,6 +9,7 @@ import threading
 import features
 import kept
 import storage
+import validation
 from cluster import say, until
 from confluent_kafka import Consumer, ElectionType, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
@@ -149,7 +150,11 @@ def is_compacted(cluster, topic):
         logs = sorted(node.data.glob(f"{topic}-*/*.log"))
         return [(log.parent.name, batch.base_offset, batch.count) for log in logs for batch in batches(log.read_bytes())]
 
-    first, *others = [kept_offsets(node) for node in cluster.nodes.values()]
+    try:
+        first, *others = [kept_offsets(node) for node in cluster.nodes.values()]
+    except FileNotFoundError:
+        # Compaction has just joined two segments.
+        return False
     return all(other == first for other in others) and any(count == 0 for _, _, count in first)
 
 
@@ -254,6 +259,7 @@ def write(cluster, name):
     segments_that_go(cluster)
     groups_of_all_kinds(cluster)
     features.write(cluster)
+    validation.write(cluster)
     storage.write(cluster)
     compacted(cluster)
     topics_of_all_kinds(cluster)
@@ -264,7 +270,7 @@ def write(cluster, name):
     features.write_paused_plan(cluster)
     killed_while_it_writes(cluster, 3)
     cluster.run("cluster", "cordon", "1")
-    text = to_text(describe(cluster) | features.describe(cluster) | storage.describe(cluster))
+    text = to_text(describe(cluster) | features.describe(cluster) | storage.describe(cluster) | validation.describe(cluster))
     missing = [codec for codec in CODECS.values() if f", {codec}, checksum" not in text]
     assert not missing, f"no batch has codec {missing}"
     power_loss(cluster)
