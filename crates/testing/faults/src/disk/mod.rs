@@ -212,17 +212,12 @@ impl Disk {
     fn unmount(&self, mounted: Mounted) -> anyhow::Result<()> {
         *mounted.shell.is_over.write() = true;
         self.heal();
-        match unmount(&self.at, UnmountFlags::empty()) {
-            // The session's threads end by themselves.
+        // Force ends the connection. Otherwise, any mount namespace that has copied the mount would keep the session
+        // alive. And if this process exited while one of its threads used a file, that thread would wait forever.
+        match unmount(&self.at, UnmountFlags::FORCE) {
             Ok(()) => mounted.session.join().context("stopping the file system"),
-            Err(Errno::BUSY) => {
-                warn!(at = %self.at.display(), "unmounted although files are open");
-                // Force ends the connection. Otherwise, if this process exited while one of its threads used such a
-                // file, that thread would wait for its reply forever. A user namespace may not permit force.
-                unmount(&self.at, UnmountFlags::DETACH | UnmountFlags::FORCE)
-                    .or_else(|_| unmount(&self.at, UnmountFlags::DETACH))
-                    .context("unmounting")
-            }
+            // Files are open, or a user namespace does not permit force. The session's threads end by themselves.
+            Err(Errno::BUSY | Errno::PERM) => unmount(&self.at, UnmountFlags::DETACH).context("unmounting"),
             Err(error) => Err(error).context("unmounting"),
         }
     }

@@ -11,7 +11,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Read, Seek, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
@@ -188,6 +188,23 @@ fn whoever_still_has_files_open_gets_errors_after_a_loss_of_power() {
     assert_eq!((lost.files, lost.names), (vec!["a".to_owned()], Vec::new()));
     assert!(file.write_all(b"3").is_err());
     assert_eq!(fs::read(mounted.path("a")).unwrap(), b"1");
+}
+
+#[test]
+fn a_loss_of_power_does_not_wait_for_another_mount_namespace() {
+    let Some(mut mounted) = Mounted::new() else { return };
+    drop(mounted.synced("a", b"1"));
+    let mut bystander = Command::new("unshare")
+        .args(["--mount", "sh", "-c", "echo; cat"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    bystander.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    mounted.lose_power();
+    assert_eq!(fs::read(mounted.path("a")).unwrap(), b"1");
+    // This closes the standard input first.
+    bystander.wait().unwrap();
 }
 
 #[test]
