@@ -29,6 +29,7 @@ mod portable {
 }
 
 pub mod hang_up;
+pub mod segment_barrier;
 pub mod slow_disk;
 
 #[cfg(test)]

@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Advice, FallocateFlags, OFlags, fadvise, fallocate, fstatfs};
 use rustix::io::{Errno, ReadWriteFlags, preadv2, pwritev2, retry_on_intr};
 
+use crate::segment_barrier::{WRITE_AND_WAIT, kernel_sync_file_range};
+
 const BTRFS: u32 = 0x9123_683e;
 const EXT4: u32 = 0xef53;
 const FUSE: u32 = 0x6573_5546;
@@ -68,10 +70,7 @@ pub fn write_back(file: &File) -> io::Result<()> {
     if !keeps_write_errors(file) {
         return Ok(());
     }
-    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-    // SAFETY: the call takes no memory, and `file` keeps the descriptor open.
-    #[allow(unsafe_code, reason = "rustix has no `sync_file_range`")]
-    if unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) } == 0 {
+    if kernel_sync_file_range(file.as_raw_fd(), 0, 0, WRITE_AND_WAIT) == 0 {
         return Ok(());
     }
     let error = io::Error::last_os_error();

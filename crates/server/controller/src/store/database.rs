@@ -28,6 +28,8 @@ pub fn from_sled(error: sled::Error) -> io::Error {
 
 /// The file with the rows, in the database's folder. Sled locks it.
 pub const FILE: &str = "db";
+/// The unit in which sled allocates and reuses that file. An existing database refuses another value.
+pub const SEGMENT_BYTES: usize = 512 * 1024;
 const SETTINGS: &str = "conf";
 const SNAPSHOT_PREFIX: &str = "snap.";
 

@@ -199,7 +199,8 @@ fn open_database(path: &Path) -> Result<sled::Db, Failure> {
 }
 
 fn try_open_database(path: &Path) -> Result<sled::Db, Failure> {
-    let opened = sled::Config::new().path(path).cache_capacity(CACHE_BYTES).open();
+    let config = sled::Config::new().path(path).cache_capacity(CACHE_BYTES);
+    let opened = config.segment_size(database::SEGMENT_BYTES).open();
     opened.map_err(|error| match error {
         // Sled has no separate error for a lock that another process holds.
         sled::Error::Io(error) if error.to_string().contains("could not acquire lock") => Failure::InUse,

@@ -19,6 +19,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use klamm_os::segment_barrier::SegmentBarrier;
 use openraft::storage::IOFlushed;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -34,8 +35,7 @@ use crate::system::sync_folder;
 const QUEUE_MAX: usize = 256;
 /// The most changes that share one sync.
 const GROUP_MAX: usize = 64;
-/// Bytes after which a group takes no further change. If the power fails while several of sled's segments (512 KiB) are
-/// unsynced, the later ones may survive without the earlier ones, and sled may not be able to open the file.
+/// Bytes after which a group takes no further change, so that no change waits long for the later ones of its group.
 pub const GROUP_BYTES_MAX: usize = 128 * 1024;
 
 /// One change to the store, applied completely or not at all.
@@ -70,7 +70,7 @@ impl Done {
     }
 }
 
-/// The database, the handle that syncs it (sled's own flush never calls fsync), and the mark of what was acknowledged.
+/// The database, the handle that syncs it (sled's own flush is not durable), and the mark of what was acknowledged.
 pub struct Disk {
     pub db: Database,
     /// `None` in the model, which has no files.
@@ -81,6 +81,7 @@ pub struct Disk {
 
 struct Files {
     data: File,
+    barrier: SegmentBarrier,
     mark: Mark,
 }
 
@@ -93,9 +94,10 @@ impl Disk {
         }
         sync_folder(folder)?;
         let data = File::open(folder.join(database::FILE))?;
+        let barrier = SegmentBarrier::new(&data, database::SEGMENT_BYTES as u64)?;
         Ok(Disk {
             db: Database::Sled(db),
-            files: Some(Files { data, mark }),
+            files: Some(Files { data, barrier, mark }),
             sync_time: SyncTime::default(),
             sweeper: Sweeper::default(),
         })
@@ -113,14 +115,16 @@ impl Disk {
 
     /// Makes everything written so far durable, and records that in the mark.
     pub fn sync(&self) -> io::Result<()> {
-        let Some(Files { data, mark }) = &self.files else {
+        let Some(Files { data, barrier, mark }) = &self.files else {
             return self.db.flush();
         };
         let change = mark.next();
-        self.db.apply(change.row())?;
-        self.db.flush()?;
-        klamm_os::slow_disk::wait();
-        data.sync_data()?;
+        barrier.commit(|| {
+            self.db.apply(change.row())?;
+            self.db.flush()?;
+            klamm_os::slow_disk::wait();
+            data.sync_data()
+        })?;
         mark.acknowledge(change)
     }
 }
