@@ -22,6 +22,11 @@ steps_of_a_plain_run() {
   for name in "${steps[@]}"; do [ -n "${property[$name.by]:-}" ] || echo "$name"; done
 }
 
+steps_of_a_full_run() {
+  local name
+  for name in "${steps[@]}"; do [ "${property[$name.by]:-}" = release ] || echo "$name"; done
+}
+
 tools_of() { # NAME...
   local name
   for name in "$@"; do echo "${property[$name.needs]:-},${property[$name.wants]:-}"; done | tr , '\n' | sed '/^$/d' | sort -u
@@ -31,9 +36,10 @@ has_quick_form() { [ "${property[$1.budget]}" != - ]; }
 budget_of() { ! has_quick_form "$1" || echo "${property[$1.budget]} s"; }
 
 list_steps() {
-  local name total=0
+  local name by total=0
   for name in "${steps[@]}"; do
-    printf '%-14s %6s%s\n' "$name" "$(budget_of "$name")" "${property[$name.by]:+   left to scripts/prove tests}"
+    by=${property[$name.by]:-}
+    printf '%-20s %6s%s\n' "$name" "$(budget_of "$name")" "${by:+   left to scripts/prove ${by/prove/tests}}"
   done
   for name in $(steps_of_a_plain_run); do total=$((total + ${property[$name.budget]})); done
   echo "a plain run: $total s of $BUDGET_TOTAL s"
@@ -77,7 +83,7 @@ hash_binaries() { binaries_hash=$(sha1sum "$tested"/klamm{,-sim,-faults} 2>&1 ||
 
 record() { # NAME OUTCOME SECONDS [NOTE]
   outcome[$1]=$2
-  rows+=("$(printf '%-14s %-10s %6s %7s  %s' "$1" "$2" "${3:+$3 s}" "${quick:+${property[$1.budget]} s}" "${4:-}")")
+  rows+=("$(printf '%-20s %-10s %6s %7s  %s' "$1" "$2" "${3:+$3 s}" "${quick:+${property[$1.budget]} s}" "${4:-}")")
 }
 
 skip() { # WHAT: REASON
@@ -174,15 +180,15 @@ print_install_command() {
   [ ${#tools[@]} = 0 ] || printf 'Install the missing tools with:\n    scripts/install-tools %s\n' "${tools[*]}"
 }
 
-skips_are_allowed() { [ ${#unexcused[@]} = 0 ] || [ "${CI:-}" != true ]; }
+skips_are_allowed() { [ ${#unexcused[@]} = 0 ] || [[ ${CI:-} != true && ${SKIPS_FAIL:-} != true ]]; }
 
 summary() {
   local name passed=0
-  printf '\n%-14s %-10s %6s %7s\n' step result time "${quick:+budget}"
+  printf '\n%-20s %-10s %6s %7s\n' step result time "${quick:+budget}"
   printf '%s\n' "${rows[@]}" | sed 's/ *$//'
   printf 'total: %d min %d s, with TEST_SEED=%s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$TEST_SEED"
   [ ${#skipped[@]} = 0 ] || { printf 'skipped %s\n' "${skipped[@]}" && print_install_command; }
-  skips_are_allowed || printf 'With CI=true, this skip is a failure: %s\n' "${unexcused[@]}"
+  skips_are_allowed || printf 'In CI or for a release, this skip is a failure: %s\n' "${unexcused[@]}"
   for name in "${!outcome[@]}"; do [[ ${outcome[$name]} != @(passed|unchanged) ]] || passed=$((passed + 1)); done
   for name in "${failed[@]}"; do
     echo "failed: $name (output in $log_dir/$name.log). Repeat it with:"

@@ -1,11 +1,11 @@
 # shellcheck shell=bash disable=SC2154 # scripts/test sets target, tested and quick
 # The steps of scripts/test, in the order in which they run. Each has a declaration and a function run_NAME.
-#   step NAME BUDGET [needs=TOOL,...] [wants=TOOL,...] [reads=PATH,...] [by=prove]
+#   step NAME BUDGET [needs=TOOL,...] [wants=TOOL,...] [reads=PATH,...] [by=prove|release]
 # BUDGET  seconds for the quick form on two cores, or `-`. The budgets of a plain run may add up to BUDGET_TOTAL at most.
 # needs   without these tools (scripts/gate/tools.sh) the step is skipped. `binaries` and `build` are made on demand.
 # wants   without these tools the step runs, but leaves out some tests.
 # reads   the step runs again when these files or the binaries change. Without `reads` it always runs.
-# by      prove: a plain run leaves the step to `scripts/prove tests`.
+# by      prove: a plain run leaves the step to `scripts/prove tests`. release: both leave it to `scripts/prove release`.
 
 # shellcheck disable=SC2034 # used by scripts/gate/runner.sh
 BUDGET_TOTAL=1800
@@ -50,7 +50,7 @@ run_scripts() { scripts/lint/run; }
 
 # Tests this runner, and that the steps reach every test in the tree.
 step gate 8 needs=venv reads=.
-run_gate() { "$(tests/clients/environment lint)/bin/pytest" -q -p no:cacheprovider tests/gate ${quick:+-k 'not forgotten'}; }
+run_gate() { "$(tests/clients/environment lint)/bin/pytest" -q -p no:cacheprovider tests/gate ${quick:+-k 'not forgotten and not resumes'}; }
 
 step figures 2 needs=python reads=.
 run_figures() { python3 tests/figures/test_figures.py; }
@@ -151,8 +151,12 @@ step tiering 30 needs=venv,weed,build,binaries reads="$python",tests/tiering
 run_tiering() { DYNAMIC_KLAMM=$target/debug/klamm tests/tiering/run "$tested/klamm" ${quick:+--quick}; }
 
 # Failing reads need a preloaded library too.
-step damaged-files 30 needs=venv,cc,build reads="$python",tests/damaged-files
-run_damaged-files() { tests/damaged-files/run "$target/debug/klamm" ${quick:+--quick}; }
+step damaged-files 30 needs=venv,cc,build,binaries reads="$python",tests/damaged-files,tests/upgrade/versions
+run_damaged-files() {
+  local form=--quick
+  [ -n "$quick" ] || form=--old=$(tests/upgrade/released)
+  tests/damaged-files/run "$tested/klamm" --dynamic "$target/debug/klamm" "$form"
+}
 
 step check 15 needs=venv,build,binaries reads="$python",tests/check,docs/examples,crates/client
 run_check() { RUST_EXAMPLES=$target/debug/examples tests/check/run "$tested/klamm" ${quick:+--quick}; }
@@ -220,7 +224,7 @@ step ecosystem - needs=venv,java,go,binaries reads="$python",tests/ecosystem,scr
 run_ecosystem() { tests/ecosystem/run "$tested/klamm"; }
 
 step kafka-suite - needs=python,java,namespaces,binaries reads="$python",tests/kafka-suite by=prove
-run_kafka-suite() { tests/kafka-suite/run "$tested/klamm"; }
+run_kafka-suite() { tests/kafka-suite/run "$tested/klamm" ${RESUME:+--resume}; }
 
 step kafka-tools - needs=venv,java,binaries reads="$python",tests/kafka-commands,scripts/kafka-peer,docs by=prove
 run_kafka-tools() {
@@ -239,6 +243,48 @@ run_testcontainers() { tests/testcontainers/run "$tested/klamm"; }
 
 step kubernetes - needs=venv,openssl,namespaces,helm,kubernetes,binaries reads="$python",tests/kubernetes,deploy by=prove
 run_kubernetes() { tests/kubernetes/run cluster "$tested/klamm"; }
+
+# The long proofs. A step that only calls scripts/prove has the name of its entry there.
+prove() { BINARIES=$tested scripts/prove "$@"; }
+seeds_from() { echo "$((TEST_SEED + $1))..$((TEST_SEED + $1 + $2))"; } # OFFSET COUNT
+
+# With the step `seeds`, these are 5,000.
+step more-seeds - needs=binaries by=release
+run_more-seeds() { "$tested/klamm-sim" --seeds "$(seeds_from 1000 4000)"; }
+
+step lives - needs=binaries by=release
+run_lives() { "$tested/klamm-sim" --lives --seeds "$(seeds_from 0 5000)"; }
+
+step quorum - needs=build by=release
+run_quorum() { KLAMM_SEEDS=$(seeds_from 0 500) KLAMM_PLANTED=all scripts/lib/cargo-test --lib test_simulation::tests -- --nocapture; }
+
+step power-loss - needs=fuse,build by=release
+run_power-loss() { KLAMM_SEEDS=$(seeds_from 0 1000) scripts/lib/cargo-test --lib power_amid_megabytes -- --nocapture; }
+
+step soak - needs=python,binaries by=release
+run_soak() { prove soak --seed "$TEST_SEED"; }
+
+# The portable system calls need a build of their own, so no binary of the release takes part.
+step portable - needs=venv,npm by=release
+run_portable() { BINARIES='' scripts/prove portable; }
+
+long_proof() { # NAME TOOL,...
+  step "$1" - needs="$2" by=release
+  eval "run_$1() { prove $1; }"
+}
+long_proof small-machine venv,root,binaries
+long_proof quotas venv,binaries
+long_proof mirror venv,java,go,binaries
+long_proof beside-kafka-answers java,binaries
+long_proof kafka-python-tests venv,java,binaries
+long_proof client-beside-kafka java
+long_proof client-api cc
+long_proof client-platforms cc
+long_proof install cc
+long_proof workflows go
+long_proof certificates java
+long_proof fuzz cc
+long_proof parsers cc
 
 # Each step installs its own packages if they are missing. A plain run installs them in advance, beside the build.
 install_packages() {

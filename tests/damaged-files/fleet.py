@@ -53,6 +53,7 @@ class State(NamedTuple):
 @dataclass(frozen=True)
 class Setup:
     klamm: Path
+    dynamic: Path
     old: Path | None
     has_scrub: bool
     folder: Path
@@ -120,7 +121,8 @@ class Fleet:
         if self.setup.has_scrub and self.binary == self.setup.klamm:
             settings["scrub_bytes_per_second"] = 0
         environment = os.environ | ({"LD_PRELOAD": str(self.preload)} if self.preload else {})
-        self.running[node] = Server(self.binary, settings | own, log=self.folder / f"log-{node}", env=environment)
+        binary = self.setup.dynamic if self.preload else self.binary
+        self.running[node] = Server(binary, settings | own, log=self.folder / f"log-{node}", env=environment)
 
     def start(self, *nodes: int, **own: object) -> None:
         for node in nodes:

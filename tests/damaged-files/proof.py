@@ -107,11 +107,13 @@ def dealt(items: list[Found], most: int) -> list[list[Found]]:
     return [items[start::count] for start in range(count)]
 
 
-def plan(cases: list[Case]) -> list[list[list[Case]]]:
+def plan(cases: list[Case], setup: Setup) -> list[list[list[Case]]]:
     """Groups the cases into cycles, and the cycles into series that share a template."""
     groups, series = defaultdict(list), defaultdict(list)
     for case in sorted(cases):
-        groups[(case.moment, case.role.replace("follower", "leader")) if case.scope in TOPICS else case].append(case)
+        binary = setup.dynamic if case.fault == "eio" else setup.klamm
+        shared = case.moment, case.role.replace("follower", "leader"), binary
+        groups[shared if case.scope in TOPICS else case].append(case)
     for group in groups.values():
         first = group[0]
         key = (first.scope not in TOPICS, first.kind != METADATA_SNAPSHOT, first.role == "single")
@@ -211,7 +213,8 @@ def program(path: str) -> Path:
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser("tests/damaged-files/run", description=__doc__)
     add = parser.add_argument
-    add("klamm", type=program, help="a dynamically linked binary")
+    add("klamm", type=program)
+    add("--dynamic", type=program, help="a dynamically linked binary for the failing reads, if the first is static")
     add("--only", nargs="+", metavar="PATTERN", help="such as 'plain:first.log:*:outage' or 'story:*'")
     add("--level", choices=["partition", "node"], help="only the cases that share a cluster, or only the others")
     add("--quick", action="store_true", help="a sample of the partitions' cases")
@@ -239,7 +242,7 @@ def run_all(setup: Setup, options: argparse.Namespace) -> dict[str, Result]:
     cases = choose(list(filter(is_wanted, all_cases(kinds))), options)
     stories = list(filter(is_wanted, STORIES)) if setup.has_scrub and not (options.quick or options.level) else []
     if not setup.old and any("rollback" in name for name in stories):
-        print("the stories of a rollback run only with --old")
+        print("the stories of a rollback: skipped, they need --old")
         stories = [name for name in stories if "rollback" not in name]
     assert cases or stories, "no case matches the options"
     if options.list:
@@ -248,7 +251,7 @@ def run_all(setup: Setup, options: argparse.Namespace) -> dict[str, Result]:
     pool = ThreadPoolExecutor(options.jobs)
     try:
         jobs = [pool.submit(run_story, setup, name) for name in stories]
-        jobs += [pool.submit(run_series, setup, cycles) for cycles in plan(cases)]
+        jobs += [pool.submit(run_series, setup, cycles) for cycles in plan(cases, setup)]
         return {name: result for job in jobs for name, result in job.result().items()}
     finally:
         Fleet.is_cancelled = True
@@ -262,7 +265,8 @@ def main() -> None:
     has_memory = "TMPDIR" not in os.environ and shutil.disk_usage("/dev/shm").free > 4 << 30
     has_memory = has_memory and not os.statvfs("/dev/shm").f_flag & os.ST_NOEXEC
     folder = Path(tempfile.mkdtemp(prefix="klamm-damaged-", dir="/dev/shm" if has_memory else None))
-    setup = Setup(options.klamm, options.old, not options.without_scrub, folder, options.seed, options.patience)
+    binaries = options.klamm, options.dynamic or options.klamm, options.old
+    setup = Setup(*binaries, not options.without_scrub, folder, options.seed, options.patience)
     print(f"seed {setup.seed}, in {folder}", flush=True)
     try:
         results = run_all(setup, options)

@@ -49,10 +49,10 @@ class Gate:
     def write(self, name, text):
         (self.root / name).write_text(text)
 
-    def start(self, *arguments, **variables):
+    def start(self, *arguments, program="scripts/test", **variables):
         (self.root / "target/ran").unlink(missing_ok=True)
         environment = {"PATH": os.environ["PATH"], "HOME": str(self.root), **variables}
-        command = [self.root / "scripts/test", *arguments]
+        command = [self.root / program, *arguments]
         return subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
     def run(self, *arguments, **variables):
@@ -191,9 +191,64 @@ def test_an_interrupted_run_prints_its_summary(gate):
     assert gate.child_has_ended()
 
 
+RELEASE_STEPS = """
+steps=(build first scripted)
+step long - by=release
+run_long() { ran "long-$TEST_SEED"; cmp "$tested/klamm" klamm; }
+"""
+
+
+def test_the_proof_of_a_release_resumes_and_records_failures_and_skips(gate):
+    for folder in ("scripts/proofs", "scripts/lib", "tests/release", "target/release", "bin"):
+        (gate.root / folder).mkdir(parents=True)
+    for script in ("scripts/proofs/release", "scripts/lib/same-source"):
+        shutil.copy(ROOT / script, gate.root / script)
+    gate.write("scripts/gate/steps.sh", STEPS.replace('cp program "$tested/klamm"', ":") + RELEASE_STEPS)
+    gate.write("Cargo.toml", "")
+    commit = "git add Cargo.toml && git -c user.name=test -c user.email=test@localhost commit -qm test"
+    subprocess.run(commit, shell=True, cwd=gate.root, check=True)
+    klamm = '#!/bin/sh\necho "klamm 1.0.0 ($(git rev-parse --short HEAD))"\n'
+    for name in ("klamm", "bin/cargo", "target/release/klamm-sim", "target/release/klamm-faults"):
+        gate.write(name, klamm)
+        (gate.root / name).chmod(0o755)
+
+    def prove(*arguments):
+        path = f"{gate.root}/bin:{Path(sys.executable).parent}:{os.environ['PATH']}"
+        return gate.run(gate.root / "klamm", *arguments, program="scripts/proofs/release", PATH=path)
+
+    gate.write("first.txt", "bad")
+    gate.write("body", "echo 'a test: skipped, no JDK'")
+    assert prove("first", "scripted") == (1, ["first", "scripted"])
+    assert gate.output.endswith("0 passed, 1 failed, 1 incomplete, 2 not run\n")
+    record = gate.root / "tests/release/proofs.tsv"
+    seed = re.search(r"TEST_SEED=(\d+)", record.read_text())[1]
+    gate.write("first.txt", "good")
+    gate.write("body", "echo 'a test: skipped, no IPv6'")
+    assert prove() == (0, ["first", "after-first", "scripted", f"long-{seed}"])
+    assert re.search(r"first\tpassed\t\d+\t1\t\nscripted\tpassed\t\d+\t0\t.*no IPv6\n", record.read_text())
+    assert prove() == (0, [])
+    gate.write("klamm", f"{klamm}# another build")
+    assert prove() == (1, [])
+    assert prove("--new", "scripted") == (1, ["scripted"])
+    gate.write("Cargo.toml", "edited")
+    assert prove() == (1, [])
+
+
+# These entries of scripts/prove give figures, or repeat a step under another name.
+MEASUREMENTS = """failures environments scrub-latency first-write beside-kafka disk-bandwidth moves-beside-kafka sizes
+    mirror-maker compaction groups queues stock-clients slow-nodes many-partitions restart data-threads batch-cost"""
+COVERED = "release tests kafka-commands reassign garbage"
+
+
+def test_a_release_runs_every_proof():
+    entries = re.findall(r"(?m)^#   scripts/prove (\S+)", (ROOT / "scripts/prove").read_text())
+    steps = subprocess.check_output([ROOT / "scripts/test", "--names", "--release"], text=True)
+    assert set(entries) - set(steps.split()) == set(f"{MEASUREMENTS} {COVERED}".split())
+
+
 def test_the_table_of_packages_has_every_tool_of_the_real_steps():
     each = 'for tool in $tools; do echo "$tool"; packages_of "$tool"; done'
-    script = f"source scripts/gate/tools.sh; missing() {{ :; }}; tools=$(scripts/test --tools --full); {each}"
+    script = f"source scripts/gate/tools.sh; missing() {{ :; }}; tools=$(scripts/test --tools --release); {each}"
     subprocess.run(["bash", "-ec", script], cwd=ROOT, check=True)
 
 
