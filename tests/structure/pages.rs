@@ -5,10 +5,6 @@ use klamm_invariants::Invariant;
 use crate::arrows::PLACES;
 use crate::files::{read, root, tracked};
 
-fn architecture() -> String {
-    read(&root().join("docs/contributing/architecture.md"))
-}
-
 #[test]
 fn the_page_lists_every_invariant() {
     let row = |invariant: &Invariant| {
@@ -16,15 +12,16 @@ fn the_page_lists_every_invariant() {
         format!("| I{number} | {name} | {promise} |\n")
     };
     let rows: String = Invariant::ALL.iter().map(row).collect();
+    let page = read(&root().join("docs/internals/invariants.md"));
     assert!(
-        architecture().contains(&format!("| --- | --- | --- |\n{rows}\n")),
-        "the table of docs/contributing/architecture.md is to be:\n{rows}"
+        page.contains(&format!("| --- | --- | --- |\n{rows}\n")),
+        "the table of docs/internals/invariants.md is to be:\n{rows}"
     );
 }
 
 #[test]
 fn the_page_lists_every_place_with_its_rule_and_its_crates() {
-    let page = architecture();
+    let page = read(&root().join("docs/contributing/architecture.md"));
     for (place, usable) in PLACES {
         let start = format!("| `{place}` | {} |", usable.replace(' ', ", ")).replace("|  |", "| |");
         let row = page.lines().find(|line| line.starts_with(&start));

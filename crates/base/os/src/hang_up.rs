@@ -1,4 +1,7 @@
 //! Ends connections whose owner cannot: a blocked thread, or a killed process.
+//!
+//! Linux closes a killed process's sockets only after its last thread has exited, and a thread in a sync must wait for
+//! the disk. Until then, only a timeout can detect the death.
 
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpStream};

@@ -10,6 +10,9 @@
 //! ```
 //!
 //! No decision depends on a span, and the pure crates don't use them.
+//!
+//! The exporter is our own because the OpenTelemetry crates slow down the build, and spans from `tracing` would add a
+//! call site to every batch's path.
 
 mod context;
 mod export;

@@ -13,6 +13,9 @@
 //!
 //! The replica stands still from `Complete` until `Switch` or `Resume`, so both copies are equal whenever the commit
 //! may take effect. Only the metadata end that wait: a commit without an answer may still arrive.
+//!
+//! The copy becomes an ordinary log before the commit, so recovery needs no third state. In return, an interrupted copy
+//! starts again. The old journal may keep the replica's batches, which are replayed only after their predecessors.
 
 use std::time::Duration;
 

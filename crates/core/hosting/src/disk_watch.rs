@@ -1,4 +1,6 @@
 //! Judges from the age of its oldest operation whether one of a broker's several disks hangs.
+//!
+//! A hung disk goes offline long after its leaders have moved, because it then stays offline until a restart.
 
 use std::time::Duration;
 

@@ -6,6 +6,9 @@
 //! that the journal can reuse its space.
 //!
 //! The workers of a disk share its journal, its [`Drain`] and its [`SyncGroups`].
+//!
+//! The boundary between small and large does not adapt to a saturated disk. With more syncs, a cloud volume would run
+//! out of operations instead of bandwidth, and a fast disk would cost more CPU time.
 
 mod drain;
 mod groups;

@@ -1,4 +1,6 @@
 //! Determines the node's id, its roles and the voters.
+//!
+//! Nodes do not discover each other through ZooKeeper, which would then have to keep running.
 
 use crate::listeners::Address;
 use crate::properties::{Properties, Property};

@@ -5,6 +5,9 @@
 //!
 //! The crate is pure. Planning can take seconds, so the executor is not part of the metadata core: it reads an image and
 //! returns requests, which the core checks again before it applies them.
+//!
+//! A plan stores its goal, so its moves may differ from the preview. A list of moves could take megabytes, and would be
+//! outdated as soon as a broker fails. Disk usage changes constantly, and stays out of the metadata log too.
 
 mod executor;
 pub mod layout;

@@ -8,8 +8,8 @@
 //! and truncation, waiting acknowledgements and parked fetches, subscriptions and their credit. It also finds threads
 //! that are stuck on a disk, so that their leaders can be replaced.
 //!
-//! A batch is first *accepted* (it has an offset), then *written* (the write call succeeded), then *flushed* (it is on
-//! the disk).
+//! A batch is first *accepted* (it has an offset), then *written* (the log has it, in a file or as a deferred write),
+//! then *flushed* (it is durable, in its segment or in the journal).
 
 mod catch_up;
 mod credit;

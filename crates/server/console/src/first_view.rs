@@ -3,6 +3,8 @@
 //! The script (`web/src/pages/topics.tsx`) then replaces it with the same picture; a test in a browser compares the two.
 //! Until then links work, buttons are disabled, and fields are only drawn: for real ones Chromium starts its autofill, which
 //! delays the view by a fifth. An element or class has styles here only if `web/build.mjs` lists it.
+//!
+//! The view uses a single bold weight, because each weight costs a font lookup.
 
 use std::cmp::Ordering;
 use std::sync::LazyLock;

@@ -1,5 +1,8 @@
 //! Mirrors topics from another cluster or from its bucket, at the same offsets. These tasks run in every broker and do the I/O for
 //! `klamm-mirroring`, which makes the decisions.
+//!
+//! Each broker copies the partitions that it leads (`fetcher`), and one broker per link copies everything else
+//! (`link`). The controller never contacts a source.
 
 mod fetcher;
 mod from_bucket;

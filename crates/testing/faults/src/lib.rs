@@ -4,6 +4,9 @@
 //! everything back and gets the verdict from `klamm-verify`. Every run becomes a line of the record ([`Line`]), and the
 //! record a [`table`]. Only processes that this program has started are touched, unless the user gives commands
 //! to signal and start the nodes of a running cluster.
+//!
+//! Packets pass through a TUN device and files through FUSE, because netem and device mapper are not always available,
+//! and a real disk rarely drops unsynced data. A fault switch inside the server would test only the switch.
 
 mod ask;
 mod catalogue;

@@ -10,6 +10,8 @@
 //! Differences from Apache Kafka: patterns are resolved in the heartbeat that brings them, and find only what all
 //! their users may see; members get a short heartbeat interval while the group rebalances; a member that lost an answer
 //! gets it again instead of being fenced, and so does a static member that repeats its join.
+//!
+//! Long polling cannot replace the short interval, because clients treat a delayed heartbeat response as a failure.
 
 pub mod assignor;
 pub mod classic;

@@ -1,6 +1,9 @@
 //! What happens to a registered broker: it is fenced or unfenced, prepares to stop, reports damage, or is unregistered.
 //! Each is one entry with the consequences for all its partitions. The core decides when to fence; registration is in
 //! `registration`.
+//!
+//! A removed broker's data directory cannot rejoin. Otherwise the broker could restart and receive replicas after the
+//! operator was told to switch it off.
 
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{BrokerChange, Cause, UnregisterBroker};

@@ -7,6 +7,8 @@
 //! ```
 //! A replica in an offline directory is like one on a fenced broker: it leaves the ISR, but may stay eligible, because
 //! the disk may return.
+//!
+//! The controller assigns each replica's directory, so the creation of a log cannot race with a report of its place.
 
 use klamm_metadata_records::metadata::Cause;
 use klamm_metadata_records::requests::{

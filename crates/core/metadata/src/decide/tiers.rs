@@ -3,6 +3,9 @@
 //!
 //! A pointer is accepted only from the current leader epoch and only on top of the expected revision, so a deposed
 //! leader can create nothing but garbage.
+//!
+//! After a quorum recovery, the old generation's last manifests and unfinished uploads stay until their topic is
+//! purged.
 
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{self as schema, Cause, RemoveTopic};

@@ -1,8 +1,9 @@
 //! The last changes of leaders, in-sync replicas and brokers, with their causes.
 //!
 //! The history is part of the image: every node fills it in the same way when it applies records, and snapshots contain
-//! it. It therefore outlives controllers, nodes and the start of the log. Its size is limited, and no decision depends
-//! on it. It is kept from metadata level 2 on, so it starts at the same entry on every node.
+//! it. It therefore outlives controllers, nodes and the start of the log. A topic would instead be unwritable exactly
+//! when partitions have no leader. The history's size is limited. It is kept from metadata level 2 on, so it starts at
+//! the same entry on every node.
 //!
 //! This file has the changes of brokers, and which nodes were the active controller. The others are:
 //!

@@ -7,6 +7,8 @@
 //!
 //! Logs are ranked by [`LogEnd::ranking_epoch`] first. An old copy that has led may have endorsed itself, so an
 //! endorsement never wins against a log that is known to contain the endorsed log.
+//!
+//! Followers' objections cannot replace the comparison, because their stored high watermarks lag.
 
 use klamm_metadata_records::metadata::Cause;
 use klamm_types::{LeaderEpoch, NodeId, TopicPartition};

@@ -2,6 +2,8 @@
 //!
 //! Such a topic stays in the image with its id and its partitions, but under a name that no client can use. Its
 //! replicas keep replicating, so elections, moves and repairs protect its records like those of any other topic.
+//!
+//! Directories, group offsets and transaction markers follow the rename.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

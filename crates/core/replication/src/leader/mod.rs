@@ -4,6 +4,9 @@
 //! the epoch ends, even if the same broker leads again. After each event [`Leader::finish_step`] restores what must
 //! always hold: the high watermark is up to date, the requests that it satisfies are answered, every follower has been
 //! sent what its credit allows, and the wanted ISR has been requested.
+//!
+//! A broker refuses produce requests for a few milliseconds while it takes over. Queueing them does not shorten the
+//! pause that producers see.
 
 mod deletions;
 mod endorsing;

@@ -9,6 +9,8 @@
 //! In a busy topic, some tombstone expires in every compaction run, so a long copy would never finish. The leader
 //! therefore keeps the tombstones ahead of a copy: for `delete.retention.ms` in the first attempt, and for as long as
 //! the follower stays connected in the second. Safety does not depend on this delay.
+//!
+//! Tombstones do not wait for every replica, because one dead broker would then keep deleted keys on disk indefinitely.
 
 use std::time::Duration;
 

@@ -8,6 +8,9 @@
 //! A new partition *inherits* the source's tiered objects through a manifest of its own. Its leader appends everything
 //! else at the source's offsets, and seals the log, as in any mirror. Once the topic is writable, the tier's writer
 //! copies the inherited objects.
+//!
+//! Objects are inherited only when the topic is created, because one log cannot alternate between the source's leader
+//! epochs and its own.
 
 pub mod copy;
 pub mod groups;

@@ -1,4 +1,6 @@
 //! Finds the clusters in a bucket, and their restore points.
+//!
+//! Only the age of its heartbeat shows that a cluster is gone, because a running cluster may take no restore points.
 
 use klamm_metadata::Image;
 use klamm_metadata::mirror::MirrorBucket;

@@ -12,6 +12,8 @@
 //!
 //! With `grpc_tls=required`, who has not shown the certificate of a node gets answers to `Identify` only. That is always
 //! answered without TLS, so that no certificate decides whether a node seems alive.
+//!
+//! A second port would separate the traffic too, but would be one more address to misconfigure.
 
 mod accept;
 mod dial;

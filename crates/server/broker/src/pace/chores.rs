@@ -3,6 +3,9 @@
 //! Closing an idle log or expiring its segments takes a few system calls on the worker's own thread. Thousands of logs can
 //! be due at once, and would then delay every write for hundreds of milliseconds. So chores run in short slices, with a
 //! rest after each slice.
+//!
+//! Chores cannot move to another thread: freeing a log's reserved space truncates its file, and a late truncation could
+//! remove newer records.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;

@@ -3,6 +3,9 @@
 //!
 //! A restored store has lost votes and entries that it had acknowledged. It must never vote or be counted again, so it
 //! is set aside, and the node joins with a fresh one. The comparison itself is in `claim`.
+//!
+//! A store's age rises every 10 s, so a younger copy is detected only by running peers that remember its
+//! acknowledgements. openraft's `allow_log_reversion` would not help, because the old copy could still vote.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

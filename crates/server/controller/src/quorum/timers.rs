@@ -2,6 +2,9 @@
 //!
 //! openraft's own election timeout is fixed at its start. The timeout here follows the round trip and the sync time, because
 //! a candidate that gives up before the votes arrive is never elected.
+//!
+//! openraft's leader lease cannot change at run time. If the round trip exceeds a quarter of
+//! `controller_quorum_fetch_timeout_ms`, metadata changes therefore need retries.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! ManagePlan (20000), which only Klamm has: previews, starts and controls plans. The active controller answers, except
 //! for the list of decisions, which every broker has in its image.
+//!
+//! As a Kafka API, it reuses the logins, the ACLs and the audit log. ApiVersions lists it only for Klamm's client.
 
 use klamm_broker::backend::RequestError;
 use klamm_metadata::Image;

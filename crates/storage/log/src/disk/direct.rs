@@ -2,6 +2,10 @@
 //!
 //! Direct I/O needs whole blocks from aligned memory. So the whole blocks are copied into a buffer and written directly,
 //! and the partial blocks at both ends go through the page cache. The two kinds of write never share a block.
+//!
+//! Allocating pages is the largest cost of a large batch, so a follower without consumers appends this way. Leaders
+//! keep the page cache for their lagging consumers. Direct I/O saves CPU time only from huge pages, so each flush
+//! thread copies into one; huge pages for the whole heap would inflate the broker's memory.
 
 use std::cell::RefCell;
 use std::fs::File;

@@ -115,7 +115,7 @@ impl Producer {
     }
 
     /// An idempotent producer with `acks=all`, for a partition that is not compacted. It has one batch in flight: a
-    /// broker that does not know a new topic yet cannot remember that it refused a first batch (docs/contributing/decisions.md).
+    /// broker that does not know a new topic yet cannot remember that it refused a first batch.
     pub fn safest(partition: usize, setup: &Setup, rng: &mut Rng) -> Producer {
         Producer {
             partition,

@@ -1,5 +1,8 @@
 //! Schema validation of a produced batch. As in `checking`, a batch starts on the cheapest suitable thread. A batch that
 //! exceeds one thread's limits moves to the next pool.
+//!
+//! A schema id counts as unknown only after a read of the registry that began after the batch arrived. A refused batch
+//! still goes to its partition, which recognises duplicates and keeps later batches from overtaking it.
 
 use std::sync::Arc;
 use std::time::Duration;
