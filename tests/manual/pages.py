@@ -11,7 +11,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 # A block in any other language counts as shell, so an unfamiliar tag cannot hide commands.
 CODE = {"diff", "toml", "ini", "conf", "properties", "yaml", "json", "rust", "python", "java", "go", "js", "ts"}
-BLOCK_KINDS = {"text": "output"} | dict.fromkeys(CODE, "code")
+BLOCK_KINDS = {"text": "output", "mermaid": "code"} | dict.fromkeys(CODE, "code")
 QUOTED_OR_COMMENT = re.compile(r"""('[^']*'|"[^"]*")|(?:^|\s)#.*""")
 
 
