@@ -26,10 +26,12 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked --mount=t
  && chmod 1777 /image/folders/tmp \
  && strip --output-file /image/klamm "$binary" \
  && deploy/copy-libraries /image/klamm /image/libraries \
+ && deploy/copy-notices /image/notices \
  && cp /etc/ssl/certs/ca-certificates.crt /image/ca-certificates.crt
 
 FROM scratch AS minimal
 COPY --from=files /image/libraries/ /
+COPY --from=files /image/notices/ /
 COPY --from=files /image/klamm /usr/bin/klamm
 COPY --from=files /image/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 # Folders that exist in the source keep mode and owner. A fresh volume gets its owner from /var/lib/klamm.
@@ -54,6 +56,7 @@ FROM scratch AS kafka
 COPY --from=kafka-files /image/kafka/ /
 COPY --from=files /image/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=files /image/libraries/ /
+COPY --from=files /image/notices/ /
 COPY --from=files /image/klamm /usr/bin/klamm
 # Apache's and Confluent's images run as user 1000. Bitnami's image and OpenShift use other users in group 0.
 RUN klamm install-kafka-commands /usr/bin && klamm install-kafka-commands /opt/kafka/bin \

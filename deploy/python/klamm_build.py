@@ -66,6 +66,7 @@ def metadata(version: str) -> dict[str, bytes]:
         "METADATA": METADATA.format(version=version).encode(),
         "entry_points.txt": ENTRY_POINTS.encode(),
         "LICENSE": (ROOT / "LICENSE").read_bytes(),
+        "THIRD-PARTY-NOTICES": (ROOT / "deploy/licences/THIRD-PARTY-NOTICES").read_bytes(),
     }
 
 

@@ -6,7 +6,7 @@ works() { "$@" >/dev/null 2>&1; }
 
 # A tool that Debian lacks, or has only in an old version, goes into TOOL-install in this folder.
 prefixes=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-for tool in nextest go helm kubernetes; do PATH+=:$prefixes/$tool-install/bin; done
+for tool in cargo-deny nextest go helm kubernetes; do PATH+=:$prefixes/$tool-install/bin; done
 # An ordinary user's PATH lacks the folder of dockerd and chroot.
 PATH+=:/usr/sbin
 
@@ -52,6 +52,7 @@ packages_of() { # TOOL
   case $1 in
   busybox | chromium | curl | kcat | openssl | shellcheck | strace) packages="apt-get $1" ;;
   cc) packages="apt-get gcc libc6-dev" ;;
+  cargo-deny) packages="micromamba cargo-deny" ;;
   go) packages="micromamba go-nocgo" ;;
   java) packages="apt-get default-jdk-headless maven" ;;
   npm) packages="apt-get nodejs npm" ;;

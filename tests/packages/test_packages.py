@@ -1,5 +1,6 @@
 """Installs the wheel and the npm package as users do, and runs the tests in `python` and `node` with them."""
 
+import filecmp
 import json
 import os
 import re
@@ -27,6 +28,18 @@ VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package
 PYTEST = ["python", "-m", "pytest", "-q", "-p", "no:cacheprovider", "--strict-markers", "--timeout=300"]
 NODE_TEST = ["node", "--test", "--test-reporter=spec"]
 KILL_EVENT = re.compile(r"\d\d:\d\d:\d\d\.\d{3} action .*kill")
+NOTICES = [Path("LICENSE"), Path("deploy/licences/THIRD-PARTY-NOTICES")]
+
+
+def assert_wheel_has_notices(project: Project) -> None:
+    (info,) = project.venv.glob("lib/*/site-packages/klamm-*.dist-info")
+    for notice in NOTICES:
+        assert filecmp.cmp(ROOT / notice, info / notice.name, shallow=False)
+
+
+def assert_npm_package_has_notices(project: Project) -> None:
+    for notice in NOTICES:
+        assert filecmp.cmp(ROOT / notice, project.folder / "node_modules/klamm" / notice, shallow=False)
 
 
 def temporary_project() -> Iterator[Project]:
@@ -70,6 +83,12 @@ def test_the_binary_is_on_the_path(python: Project, node: Project) -> None:
     assert python.run("klamm", "--version") == expected
     assert node.run("node_modules/.bin/klamm", "--version") == expected
     assert json.loads((ROOT / "package.json").read_text())["version"] == VERSION
+
+
+@pytest.mark.quick
+def test_the_packages_carry_the_licence_notices(python: Project, node: Project) -> None:
+    assert_wheel_has_notices(python)
+    assert_npm_package_has_notices(node)
 
 
 @pytest.mark.quick
@@ -215,6 +234,7 @@ def test_pip_builds_from_source(project: Project, clone: Path, source: str) -> N
     sdist = project.run(sys.executable, "-c", hook).strip()
     project.create_venv()
     project.pip_install("--no-cache-dir", source.format(clone=clone, sdist=sdist))
+    assert_wheel_has_notices(project)
     assert project.run("klamm", "built") == "built\n"
     assert project.run("python", "-c", "import klamm; print(klamm.binary_path())") == f"{project.venv}/bin/klamm\n"
 
@@ -230,6 +250,7 @@ def install_as_the_manual_says(project: Project, clone: Path, source: str, statu
 @pytest.mark.parametrize("source", [CLONE, GIT_URL])
 def test_npm_builds_from_source(project: Project, clone: Path, source: str) -> None:
     assert "Compiling" in install_as_the_manual_says(project, clone, source)
+    assert_npm_package_has_notices(project)
     assert "built here\n" in project.run("npx", "klamm", "built", "here")
     assert project.run(project.run("node", "-p", "require('klamm').binaryPath()").strip(), "found") == "found\n"
     (project.folder / ".npmrc").write_text("allow-git=root\n")
@@ -266,3 +287,25 @@ def test_a_source_build_says_that_it_needs_rust(project: Project, clone: Path) -
     project.create_venv()
     assert "needs Rust" in project.pip_install(clone, status=1)
     assert "needs Rust" in install_as_the_manual_says(project, clone, CLONE, status=1)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "error"),
+    [
+        ("Copyright", "(c)", "is out of date"),
+        ('texts = ["tonic/LICENSE"]', "", "no licence text for tonic-prost"),
+        ("tonic/LICENSE", "tonic/Cargo.toml", "no licence text for tonic-prost"),
+        ("tonic/LICENSE", "gone/LICENSE", "gone/LICENSE, which does not exist"),
+        ('"tonic-prost ', '"tonic-prost 9', "no longer linked: tonic-prost"),
+        ('rust-version = "', 'rust-version = "0', "check the standard library's entry"),
+    ],
+)
+def test_stale_or_incomplete_notices_are_refused(tmp_path: Path, old: str, new: str, error: str) -> None:
+    for name in ("Cargo.toml", "Cargo.lock", "crates", "tests"):
+        (tmp_path / name).symlink_to(ROOT / name)
+    for name in ("scripts", "deploy/licences"):
+        shutil.copytree(ROOT / name, tmp_path / name)
+    supplement = tmp_path / "deploy/licences/supplement.toml"
+    supplement.write_text(supplement.read_text().replace(old, new))
+    result = subprocess.run([tmp_path / "scripts/write-notices", "--check"], capture_output=True, text=True)
+    assert result.returncode == 1 and error in result.stderr, result.stderr

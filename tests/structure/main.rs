@@ -7,6 +7,5 @@ mod arrows;
 mod builds;
 mod files;
 mod functions;
-mod licences;
 mod pages;
 mod rooms;
