@@ -190,7 +190,7 @@ groups:
           summary: "No majority confirms the clock of {{ $labels.instance }}"
           description: The node neither compacts nor deletes anything for its age. klamm doctor shows the clock skew.
           action: Synchronize the node's clock before its disk fills up. If all other nodes are gone for good, unregister them.
-          runbook: docs/reference/details.md#clocks
+          runbook: docs/guide/runbooks.md#a-wrong-clock
       - alert: KlammClockJumped
         expr: klamm_clock_jump_seconds > 0
         labels: {severity: critical}
@@ -198,7 +198,7 @@ groups:
           summary: "The clock of {{ $labels.instance }} has jumped forward"
           description: Expiry is delayed for at most clock_jump_delay_ms. If the date is still wrong then, fresh data is deleted for its age.
           action: Check the date and the time server, and correct them now. After a suspension of the machine, just wait.
-          runbook: docs/reference/details.md#clocks
+          runbook: docs/guide/runbooks.md#a-wrong-clock
       - alert: KlammLogLinesDropped
         expr: increase(klamm_logging_lines_dropped_total[10m]) > 0
         labels: {severity: warning}
@@ -359,7 +359,7 @@ groups:
           summary: "{{ $labels.instance }} lacks memory for responses"
           description: Consumers wait, and connections that do not read are closed.
           action: Raise the memory limit, or add brokers. The node's log names consumers that do not read.
-          runbook: docs/reference/details.md#slow-consumers
+          runbook: docs/guide/runbooks.md#a-full-memory-budget
       - alert: KlammProducerStateFull
         expr: rate(klamm_broker_producers_refused_total[5m]) > 0 or klamm_memory_producer_bytes / klamm_memory_producer_limit_bytes > 0.9
         for: 1m
@@ -386,7 +386,7 @@ groups:
           summary: "{{ $labels.instance }} keeps reopening its log files"
           description: The open file limit is too low for the busy replicas, which slows them down.
           action: Raise the open file limit.
-          runbook: docs/reference/details.md#open-files
+          runbook: docs/guide/install.md#sizing
       - alert: KlammConnectionsRefused
         expr: rate(klamm_kafka_connections_refused_total[5m]) > 0
         for: 10m
@@ -426,7 +426,7 @@ groups:
           summary: "Reassignments from {{ $labels.instance }} are falling behind"
           description: Producers write faster than the new replicas copy.
           action: Raise the plan's rate or the throttle, or move fewer partitions at once.
-          runbook: docs/reference/details.md#throttles
+          runbook: docs/guide/scaling.md#throttles
       - alert: KlammMoveWaitingForSpace
         expr: klamm_broker_reassignments_waiting_for_space > 0
         for: 5m

@@ -378,7 +378,7 @@ tests:
               summary: Reassignments from a are falling behind
               description: Producers write faster than the new replicas copy.
               action: Raise the plan's rate or the throttle, or move fewer partitions at once.
-              runbook: docs/reference/details.md#throttles
+              runbook: docs/guide/scaling.md#throttles
   - name: KlammMoveWaitingForSpace fires only when the condition lasts
     interval: 1m
     input_series:
@@ -499,7 +499,7 @@ tests:
               summary: No majority confirms the clock of a
               description: The node neither compacts nor deletes anything for its age. klamm doctor shows the clock skew.
               action: Synchronize the node's clock before its disk fills up. If all other nodes are gone for good, unregister them.
-              runbook: docs/reference/details.md#clocks
+              runbook: docs/guide/runbooks.md#a-wrong-clock
   - name: KlammClockJumped names the node that has jumped
     interval: 1m
     input_series:
@@ -515,7 +515,7 @@ tests:
               summary: The clock of a has jumped forward
               description: Expiry is delayed for at most clock_jump_delay_ms. If the date is still wrong then, fresh data is deleted for its age.
               action: Check the date and the time server, and correct them now. After a suspension of the machine, just wait.
-              runbook: docs/reference/details.md#clocks
+              runbook: docs/guide/runbooks.md#a-wrong-clock
   - name: KlammLogLinesDropped fires while lines are dropped
     interval: 1m
     input_series:
@@ -836,7 +836,7 @@ tests:
               summary: a lacks memory for responses
               description: Consumers wait, and connections that do not read are closed.
               action: Raise the memory limit, or add brokers. The node's log names consumers that do not read.
-              runbook: docs/reference/details.md#slow-consumers
+              runbook: docs/guide/runbooks.md#a-full-memory-budget
       - eval_time: 20m
         alertname: KlammProducerStateFull
         exp_alerts:
@@ -864,7 +864,7 @@ tests:
               summary: a keeps reopening its log files
               description: The open file limit is too low for the busy replicas, which slows them down.
               action: Raise the open file limit.
-              runbook: docs/reference/details.md#open-files
+              runbook: docs/guide/install.md#sizing
       - eval_time: 20m
         alertname: KlammConnectionsRefused
         exp_alerts:

@@ -55,6 +55,12 @@ run_gate() { "$(tests/clients/environment lint)/bin/pytest" -q -p no:cacheprovid
 step figures 2 needs=python reads=.
 run_figures() { python3 tests/figures/test_figures.py; }
 
+step licences 3 needs=python,cargo-deny reads="$rust",deny.toml,deploy/licences,scripts/write-notices
+run_licences() {
+  cargo deny --locked check licenses
+  scripts/write-notices --check
+}
+
 step alerts 30 needs=promtool reads=deploy/prometheus by=prove
 run_alerts() { promtool test rules deploy/prometheus/alerts_test.yml; }
 
@@ -72,7 +78,7 @@ run_packages() {
 step structure 5 needs=build reads=.
 run_structure() { scripts/lib/cargo-test --test structure; }
 
-step units 378 needs=build wants=strace,namespaces,tun,fuse,java reads="$rust",.cargo,.config,deploy,docs/reference
+step units 375 needs=build wants=strace,namespaces,tun,fuse,java reads="$rust",.cargo,.config,deploy,docs/reference
 run_units() {
   # Under nextest, a test that shares a cluster with others of its executable exits without removing the cluster's data.
   TMPDIR=$(mktemp -d)
@@ -205,6 +211,12 @@ step helm 30 needs=helm,venv reads="$python",tests/kubernetes,deploy,docs/guide 
 run_helm() { tests/kubernetes/run chart; }
 
 # The remaining steps have no quick form, and so no budget.
+step book - needs=python,mdbook reads=. by=prove
+run_book() {
+  python3 tests/book/test_book.py
+  scripts/book
+}
+
 step java - needs=venv,openssl,java,binaries reads="$python",scripts/kafka-peer by=prove
 run_java() { tests/clients/run "$tested/klamm" java java-4.3.1; }
 
@@ -259,7 +271,7 @@ step quorum - needs=build by=release
 run_quorum() { KLAMM_SEEDS=$(seeds_from 0 500) KLAMM_PLANTED=all scripts/lib/cargo-test --lib test_simulation::tests -- --nocapture; }
 
 step power-loss - needs=fuse,build by=release
-run_power-loss() { KLAMM_SEEDS=$(seeds_from 0 1000) scripts/lib/cargo-test --lib power_amid_megabytes -- --nocapture; }
+run_power-loss() { KLAMM_SEEDS=$(seeds_from 0 1000) scripts/lib/cargo-test --lib contract_test::power::a_loss_of_power -- --nocapture; }
 
 step soak - needs=python,binaries by=release
 run_soak() { prove soak --seed "$TEST_SEED"; }

@@ -6,7 +6,7 @@ works() { "$@" >/dev/null 2>&1; }
 
 # A tool that Debian lacks, or has only in an old version, goes into TOOL-install in this folder.
 prefixes=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-for tool in cargo-deny nextest go helm kubernetes; do PATH+=:$prefixes/$tool-install/bin; done
+for tool in cargo-deny nextest go helm kubernetes mdbook; do PATH+=:$prefixes/$tool-install/bin; done
 # An ordinary user's PATH lacks the folder of dockerd and chroot.
 PATH+=:/usr/sbin
 
@@ -20,6 +20,7 @@ missing() { # TOOL
   # Debian has the module venv even without the package python3-venv, but not ensurepip.
   venv) works python3 -c 'import sys, ensurepip; assert sys.version_info >= (3, 11)' || echo "no Python 3.11 with venv" ;;
   java) have java javac mvn || echo "no JDK with Maven" ;;
+  mdbook) have mdbook mdbook-mermaid || echo "no mdbook with mdbook-mermaid" ;;
   nextest) have cargo-nextest || echo "no cargo-nextest" ;;
   kubernetes) have etcd kube-apiserver kube-controller-manager kube-scheduler kubectl || echo "no Kubernetes control plane" ;;
   weed) [ -n "${WEED:-}" ] || have weed || have micromamba || echo "no SeaweedFS, and no micromamba to install it" ;;
@@ -62,6 +63,7 @@ packages_of() { # TOOL
   clippy | rustfmt) packages="rustup $1" ;;
   helm) packages="micromamba kubernetes-helm" ;;
   kubernetes) packages="micromamba etcd kubernetes-server kubernetes-client" ;;
+  mdbook) packages="micromamba mdbook=0.5 mdbook-mermaid" ;;
   nextest) packages="micromamba cargo-nextest" ;;
   nc) have nc.openbsd || echo apt-get netcat-openbsd ;;
   # These two can be installed and yet unusable.

@@ -103,6 +103,9 @@ impl Client {
     /// If one response both moves a partition and drops its former leader, librdkafka forgets the new leader until its
     /// next scan, up to a second later. Only a broker whose port has refused a connection is listed: the removal of a
     /// silent broker ends the client's pending requests there.
+    ///
+    /// The client keeps its reconnect backoff for a listed broker, so the controller avoids that broker in the next
+    /// failover. Listing the broker with a survivor's address would lengthen the pauses in a series of kills.
     pub fn just_killed(&self, image: &Image) -> Vec<NodeId> {
         let hold = self.shared.settings.failover_hold;
         if hold.is_zero() || !self.peer_state.drops_unlisted_brokers() {

@@ -10,7 +10,8 @@ use futures_util::poll;
 use klamm_faults::disk::{Disk, Survivors, Trouble};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
-use rand::RngExt;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use tokio::task::coop::unconstrained;
 
 use super::{Held, Op, Said, Twin, has_disks, mounted, open, owner, reopened, wait_until_closed, work};
@@ -54,12 +55,21 @@ async fn the_process_that_is_killed() {
     let mut log = open(&folder, &owner(5)).unwrap().log;
     // One system call for each line, because a killed process does not flush its buffers.
     let say = |said| eprintln!("{said:?}");
-    work(&folder, &mut log, Twin::new(seed), ENDLESS, say).await;
+    work(&folder, &mut log, twin_of(seed), ENDLESS, say).await;
 }
 
-/// Runs a child process on `folder`, and kills the child after `enough` acknowledgements. Returns the numbers of
+/// Most seeds write large entries, so that sled fills and reuses its segments.
+fn twin_of(seed: u64) -> Twin {
+    if seed.is_multiple_of(4) {
+        Twin::new(seed)
+    } else {
+        Twin::with(seed, LARGE)
+    }
+}
+
+/// Runs a child process on `folder`, and calls `kill` after `enough` acknowledgements. Returns the numbers of
 /// acknowledged and of begun operations.
-fn kill_after(enough: usize, folder: &Path, seed: u64) -> (usize, usize) {
+fn kill_after(enough: usize, folder: &Path, seed: u64, mut kill: impl FnMut(&mut Child)) -> (usize, usize) {
     let mut child = spawn("the_process_that_is_killed", folder, seed);
     let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
     let (mut acknowledged, mut begun) = (0, 0);
@@ -73,7 +83,7 @@ fn kill_after(enough: usize, folder: &Path, seed: u64) -> (usize, usize) {
             None => continue,
         }
         if acknowledged >= enough && !killed {
-            child.kill().unwrap();
+            kill(&mut child);
             killed = true;
         }
     }
@@ -96,11 +106,11 @@ fn parse(line: &str) -> Option<Said> {
     }
 }
 
-pub async fn check(folder: &Path, seed: u64, (acknowledged, begun): (usize, usize)) {
+pub(super) async fn check(folder: &Path, seed: u64, mut twin: Twin, (acknowledged, begun): (usize, usize)) {
     let found = reopened(folder)
         .await
         .unwrap_or_else(|refused| panic!("seed {seed}: after {acknowledged} acknowledged operations: {refused}"));
-    let allowed = Twin::new(seed).allows(&found, acknowledged, begun);
+    let allowed = twin.allows(&found, acknowledged, begun);
     assert!(
         allowed,
         "seed {seed}: acknowledged {acknowledged} of {begun}; found vote {:?}, purged {:?}, {} entries",
@@ -118,8 +128,9 @@ async fn a_killed_process_loses_nothing_that_was_acknowledged() {
     for _ in 0..5 {
         let folder = tempfile::tempdir().unwrap();
         let seed = rand::random();
-        let said = kill_after(rand::rng().random_range(1..150), folder.path(), seed);
-        check(folder.path(), seed, said).await;
+        let enough = rand::rng().random_range(1..150);
+        let said = kill_after(enough, folder.path(), seed, |child| child.kill().unwrap());
+        check(folder.path(), seed, twin_of(seed), said).await;
     }
 }
 
@@ -128,19 +139,26 @@ async fn a_loss_of_power_takes_nothing_that_was_acknowledged() {
     if !has_disks() {
         return;
     }
-    for round in 0..4 {
+    for seed in seeds() {
         let folder = tempfile::tempdir().unwrap();
         let mut disk = mounted(folder.path());
         let at = disk.at().to_owned();
-        let seed = rand::random();
-        let said = kill_after(rand::rng().random_range(1..60), &at, seed);
-        let survivors = match round % 2 {
-            0 => Survivors::None,
-            _ => Survivors::SomePages { seed },
+        let mut rng = StdRng::seed_from_u64(seed);
+        let survivors = if seed % 5 == 1 {
+            Survivors::None
+        } else {
+            Survivors::SomePages { seed }
         };
-        let lost = disk.power_loss(survivors).unwrap();
-        println!("seed {seed}: {said:?}, {survivors:?}: {lost:?}");
-        check(&at, seed, said).await;
+        let (enough, passing) = (rng.random_range(1..100), rng.random_range(1..10));
+        // The power fails during an arbitrary sync, which is when the most data are at risk.
+        let said = kill_after(enough, &at, seed, |child| {
+            disk.set(Trouble::stall_syncs(Some(Duration::from_millis(1))).times(passing));
+            disk.set(Trouble::stall_syncs(None));
+            wait_for_stalls(&disk, passing + 1);
+            child.kill().unwrap();
+            println!("seed {seed}: {:?}", disk.power_loss(survivors).unwrap());
+        });
+        check(&at, seed, twin_of(seed), said).await;
     }
 }
 
@@ -153,9 +171,9 @@ const UNSYNCED: usize = 60;
 /// How long the first sync takes, so that the other operations queue behind it.
 const FIRST_SYNC: Duration = Duration::from_millis(50);
 
-async fn wait_for_stalls(disk: &Disk, stalls: u64) {
+fn wait_for_stalls(disk: &Disk, stalls: u64) {
     while disk.counters().stalled < stalls {
-        tokio::time::sleep(Duration::from_millis(1)).await;
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 
@@ -200,7 +218,7 @@ async fn the_process_that_loses_power() {
 
 /// Stalls the disk, and returns the number of operations that the child then begins. The first operation has a slow sync
 /// of its own. The other operations queue behind that sync, and share a second sync that never ends.
-async fn begin(disk: &Disk, child: &mut Child) -> usize {
+fn begin(disk: &Disk, child: &mut Child) -> usize {
     let mut reports = BufReader::new(child.stderr.as_mut().unwrap()).lines();
     let mut report = || {
         let line = reports.next().expect("the process reports").unwrap();
@@ -215,12 +233,12 @@ async fn begin(disk: &Disk, child: &mut Child) -> usize {
     if report() == Said::Begun(0) {
         return 0;
     }
-    wait_for_stalls(disk, before + 1).await;
+    wait_for_stalls(disk, before + 1);
     proceed();
     let Said::Begun(begun) = report() else {
         panic!("the child's last report must count the begun operations");
     };
-    wait_for_stalls(disk, before + begun.min(2) as u64).await;
+    wait_for_stalls(disk, before + begun.min(2) as u64);
     begun
 }
 
@@ -237,7 +255,7 @@ enum Outcome {
 async fn fail(disk: &mut Disk, seed: u64) -> Outcome {
     let at = disk.at().to_owned();
     let mut child = spawn("the_process_that_loses_power", &at, seed);
-    let begun = begin(disk, &mut child).await;
+    let begun = begin(disk, &mut child);
     // The killed child cannot exit until the power loss ends its stalled sync.
     child.kill().unwrap();
     let lost = disk.power_loss(Survivors::SomePages { seed }).unwrap();
@@ -274,18 +292,11 @@ async fn a_loss_of_power_amid_megabytes_takes_nothing_that_was_acknowledged() {
     if !has_disks() {
         return;
     }
-    let (mut refused, count) = (0, seeds().end - seeds().start);
     for seed in seeds() {
         let folder = tempfile::tempdir().unwrap();
         let mut disk = mounted(folder.path());
         let outcome = fail(&mut disk, seed).await;
         println!("seed {seed}: {outcome:?}");
-        assert!(!matches!(outcome, Outcome::Lost(_)), "seed {seed}: {outcome:?}");
-        refused += u64::from(matches!(outcome, Outcome::Refused(_)));
+        assert!(matches!(outcome, Outcome::Whole(_)), "seed {seed}: {outcome:?}");
     }
-    // Where megabytes are unsynced at once it is one in thirteen.
-    assert!(
-        refused <= 1 + count / 50,
-        "{refused} of {count} stores cannot be opened"
-    );
 }

@@ -232,10 +232,10 @@ async fn refuse_and_fail(trouble: Trouble) {
     let said = work_until(&disk, seed, trouble).await;
     disk.heal();
     let at = disk.at().to_owned();
-    check(&at, seed, said).await;
+    check(&at, seed, Twin::new(seed), said).await;
     let mut disk = Arc::into_inner(disk).unwrap();
     disk.power_loss(Survivors::SomePages { seed }).unwrap();
-    check(&at, seed, said).await;
+    check(&at, seed, Twin::new(seed), said).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
