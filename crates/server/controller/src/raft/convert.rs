@@ -146,7 +146,9 @@ pub fn entry_from_wire(entry: wire::Entry) -> Result<Entry, Malformed> {
     let payload = match entry.payload.ok_or(Malformed("payload"))? {
         wire::entry::Payload::Blank(_) => Payload::Blank,
         wire::entry::Payload::Membership(membership) => Payload::Membership(membership_from_wire(&membership)?),
-        wire::entry::Payload::Records(records) => Payload::Normal(Command::Records(records)),
+        // Caches keep thousands of entries, and count only their lengths. Without the copy, each entry would hold on to
+        // its request's whole buffer, which has at least 8 KiB.
+        wire::entry::Payload::Records(records) => Payload::Normal(Command::Records(records.to_vec().into())),
         wire::entry::Payload::Allocate(allocate) => Payload::Normal(Command::AllocateRaftId {
             node_id: NodeId(allocate.node_id),
             store_id: StoreId::from_slice(&allocate.store_id).ok_or(Malformed("store id"))?,
@@ -309,6 +311,17 @@ mod tests {
             let bytes = entry_to_wire(&entry).encode_to_vec();
             assert_eq!(entry_from_wire(wire::Entry::decode(&bytes[..]).unwrap()), Ok(entry));
         }
+    }
+
+    #[test]
+    fn an_entry_does_not_keep_the_buffer_of_its_request() {
+        let buffer = bytes::Bytes::from(vec![1; 8192]);
+        let received = wire::Entry {
+            log_id: Some(wire::LogId::default()),
+            payload: Some(wire::entry::Payload::Records(buffer.slice(..10))),
+        };
+        let _entry = entry_from_wire(received).unwrap();
+        assert!(buffer.is_unique());
     }
 
     #[test]
