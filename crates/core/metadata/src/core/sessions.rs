@@ -19,7 +19,7 @@ use klamm_metadata_records::requests::RegisterBrokerRequest;
 use klamm_types::{BrokerEpoch, ErrorCode, Moment, NodeId, Timestamp};
 
 use super::{Closed, Effect, Heartbeat, Hello, Now, ProbeAnswer, ProbeId, ProbeTarget, SessionId, Step};
-use crate::decide::{Claim, Ended, Fence, Overlay, fence, unfence};
+use crate::decide::{Claim, Ended, Fence, Overlay, PROBE_VERDICTS, fence, unfence};
 use crate::image::{BrokerState, Image};
 
 /// The state of the sessions of all registered brokers.
@@ -396,10 +396,7 @@ impl Sessions {
                 Cause::Registration => Cause::CaughtUp,
                 _ => Cause::AliveAgain,
             };
-            let on_a_probes_word = matches!(
-                state.cause,
-                Cause::ProcessEnded | Cause::ProcessReplaced | Cause::NoAnswer
-            );
+            let on_a_probes_word = PROBE_VERDICTS.contains(&state.cause);
             if unfence(overlay, broker, broker_epoch, cause) {
                 standing.silent_since = step.now.moment;
                 if on_a_probes_word {

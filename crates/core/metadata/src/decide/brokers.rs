@@ -55,6 +55,9 @@ pub struct Fence {
     pub last_contact: Option<Timestamp>,
 }
 
+/// The causes with which a probe declares a broker's process dead.
+pub(crate) const PROBE_VERDICTS: [Cause; 3] = [Cause::ProcessEnded, Cause::ProcessReplaced, Cause::NoAnswer];
+
 /// Fences the broker and removes it from every ISR. Ignored if the broker has registered again since. Returns whether
 /// records were written.
 pub fn fence(overlay: &mut Overlay, fence: &Fence) -> bool {

@@ -42,6 +42,7 @@ use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 
 pub use backups::{DAMAGE_LINES_MAX, note_backups};
+pub(crate) use brokers::PROBE_VERDICTS;
 pub use brokers::{Fence, fence, unfence};
 pub use cluster::{Elected, Ended, announce, bootstrap, record_first_level};
 pub(crate) use contenders::end_wait;

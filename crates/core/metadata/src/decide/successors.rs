@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use klamm_metadata_records::metadata::{BrokerStep, Cause};
+use klamm_metadata_records::metadata::BrokerStep;
 use klamm_types::{NodeId, Timestamp, TopicPartition};
 
+use super::brokers::PROBE_VERDICTS;
 use super::overlay::Overlay;
 use crate::image::Image;
 
@@ -25,7 +26,7 @@ impl Successors {
     pub fn of(overlay: &Overlay, leaving: NodeId) -> Successors {
         let kills = overlay.image().broker_history().filter(|(_, entry)| {
             entry.step == BrokerStep::Fenced
-                && entry.reason.cause == Cause::ProcessEnded
+                && PROBE_VERDICTS.contains(&entry.reason.cause)
                 && overlay.is_within(entry.reason.at, CLIENT_BACKOFF_MS)
         });
         Successors {
