@@ -236,7 +236,11 @@ step ecosystem - needs=venv,java,go,binaries reads="$python",tests/ecosystem,scr
 run_ecosystem() { tests/ecosystem/run "$tested/klamm"; }
 
 step kafka-suite - needs=python,java,namespaces,binaries reads="$python",tests/kafka-suite by=prove
-run_kafka-suite() { tests/kafka-suite/run "$tested/klamm" ${RESUME:+--resume}; }
+run_kafka-suite() {
+  # The second command judges all results.
+  [ -z "${RESUME:-}" ] || tests/kafka-suite/run "$tested/klamm" --rerun unexpected >/dev/null || true
+  tests/kafka-suite/run "$tested/klamm" ${RESUME:+--resume}
+}
 
 step kafka-tools - needs=venv,java,binaries reads="$python",tests/kafka-commands,scripts/kafka-peer,docs by=prove
 run_kafka-tools() {

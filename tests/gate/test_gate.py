@@ -194,7 +194,7 @@ def test_an_interrupted_run_prints_its_summary(gate):
 RELEASE_STEPS = """
 steps=(build first scripted)
 step long - by=release
-run_long() { ran "long-$TEST_SEED"; cmp "$tested/klamm" klamm; }
+run_long() { ran "long-$TEST_SEED${LIBRARIES:-}"; cmp "$tested/klamm" klamm; }
 """
 
 
@@ -214,7 +214,7 @@ def test_the_proof_of_a_release_resumes_and_records_failures_and_skips(gate):
 
     def prove(*arguments):
         path = f"{gate.root}/bin:{Path(sys.executable).parent}:{os.environ['PATH']}"
-        return gate.run(gate.root / "klamm", *arguments, program="scripts/proofs/release", PATH=path)
+        return gate.run(gate.root / "klamm", *arguments, program="scripts/proofs/release", PATH=path, LIBRARIES="few")
 
     gate.write("first.txt", "bad")
     gate.write("body", "echo 'a test: skipped, no JDK'")
@@ -225,8 +225,10 @@ def test_the_proof_of_a_release_resumes_and_records_failures_and_skips(gate):
     gate.write("first.txt", "good")
     gate.write("body", "echo 'a test: skipped, no IPv6'")
     assert prove() == (0, ["first", "after-first", "scripted", f"long-{seed}"])
-    assert re.search(r"first\tpassed\t\d+\t1\t\nscripted\tpassed\t\d+\t0\t.*no IPv6\n", record.read_text())
+    assert re.search(r"first\tpassed\t\d+\t1\tnone\nscripted\tpassed\t\d+\t0\t.*no IPv6\n", record.read_text())
     assert prove() == (0, [])
+    record.write_text(f"{record.read_text()}undeclared\tfailed\t1\t1\tnone\n")
+    assert prove() == (1, [])
     gate.write("klamm", f"{klamm}# another build")
     assert prove() == (1, [])
     assert prove("--new", "scripted") == (1, ["scripted"])
