@@ -286,6 +286,7 @@ impl ActiveController {
         }
         let random = step.now.random ^ u128::from(step.numbers.proposal);
         let mut overlay = Overlay::new(step.image, step.now.timestamp, random);
+        overlay.client_backoff_ms = step.settings.client_backoff_ms;
         if decide::bootstrap(&mut overlay, step.settings.cluster_id, step.settings.first_level) {
             decide::record_first_level(&mut overlay);
         }

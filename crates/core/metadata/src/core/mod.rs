@@ -37,7 +37,7 @@ pub use events::{
 };
 
 use self::active_controller::ActiveController;
-use crate::decide::Elected;
+use crate::decide::{CLIENT_BACKOFF_MS, Elected};
 use crate::feature::METADATA_LEVEL_MAX;
 use crate::image::{ApplyError, Image, Violation};
 
@@ -72,6 +72,8 @@ pub struct Settings {
     /// than half of the time that the caller waits. A broker whose partitions hang applies an image after five seconds
     /// at the latest.
     pub take_up_wait_max: Duration,
+    /// For this long after a kill, clients may refuse to reconnect to the broker, so failovers avoid that broker.
+    pub client_backoff_ms: i64,
     /// How often leadership is moved back to preferred leaders.
     pub balance_interval: Duration,
     /// A broker gets no leadership back until it has been registered for this long.
@@ -101,6 +103,7 @@ impl Default for Settings {
             batch_bytes_max: 512 * 1024,
             entry_bytes_max: 1024 * 1024,
             take_up_wait_max: Duration::from_secs(6),
+            client_backoff_ms: CLIENT_BACKOFF_MS,
             balance_interval: Duration::from_secs(300),
             balance_delay: Duration::from_secs(60),
             balance_imbalance_percent: 10,

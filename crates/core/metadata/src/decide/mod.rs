@@ -49,6 +49,7 @@ pub(crate) use contenders::end_wait;
 pub use deleted::{purge_expired, purge_surplus};
 pub(crate) use demotions::{demote_slow, end_probation, end_probation_stage, note_behind, return_leaders};
 pub use elections::{Balance, balance_leaders};
+pub(crate) use overlay::CLIENT_BACKOFF_MS;
 pub use overlay::Overlay;
 pub(crate) use overlay::mix;
 pub use recover::recover_quorum;

@@ -12,6 +12,8 @@ use crate::record;
 
 /// The longest evidence that a record may hold, in bytes.
 const EVIDENCE_BYTES_MAX: usize = 120;
+/// librdkafka retries a killed broker for about three seconds, and then backs off for up to ten.
+pub(crate) const CLIENT_BACKOFF_MS: i64 = 15_000;
 
 /// An image with pending records. Cheap to create and drop, because the image is shared until it changes.
 #[derive(Clone, Debug)]
@@ -24,6 +26,8 @@ pub struct Overlay {
     broken: Option<ApplyError>,
     /// The replicas in each directory. They are counted once, when a placement first needs them.
     directory_loads: Option<BTreeMap<DirectoryId, usize>>,
+    /// See [`crate::core::Settings::client_backoff_ms`].
+    pub(crate) client_backoff_ms: i64,
 }
 
 impl Overlay {
@@ -37,6 +41,7 @@ impl Overlay {
             random: (random >> 64) as u64 ^ random as u64,
             broken: None,
             directory_loads: None,
+            client_backoff_ms: CLIENT_BACKOFF_MS,
         }
     }
 

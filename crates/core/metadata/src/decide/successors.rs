@@ -10,10 +10,6 @@ use super::brokers::PROBE_VERDICTS;
 use super::overlay::Overlay;
 use crate::image::Image;
 
-/// For this long after a kill, clients may refuse to reconnect to the broker, even if it has restarted. librdkafka
-/// retries for about three seconds, and then backs off for up to ten.
-const CLIENT_BACKOFF_MS: i64 = 15_000;
-
 /// The choices within one decision.
 pub(super) struct Successors {
     leaving: NodeId,
@@ -27,7 +23,7 @@ impl Successors {
         let kills = overlay.image().broker_history().filter(|(_, entry)| {
             entry.step == BrokerStep::Fenced
                 && PROBE_VERDICTS.contains(&entry.reason.cause)
-                && overlay.is_within(entry.reason.at, CLIENT_BACKOFF_MS)
+                && overlay.is_within(entry.reason.at, overlay.client_backoff_ms)
         });
         Successors {
             leaving,

@@ -145,6 +145,8 @@ fn core_settings() -> Settings {
         probe_distrust: Duration::from_millis(50),
         request_wait_max: Duration::from_millis(200),
         take_up_wait_max: Duration::from_millis(50),
+        // A broker that leads right after its restart exposes the most bugs.
+        client_backoff_ms: 0,
         balance_interval: Duration::from_millis(700),
         balance_delay: Duration::ZERO,
         probation: Duration::from_secs(1),
