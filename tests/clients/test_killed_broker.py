@@ -20,6 +20,8 @@ DROPPING = ["confluent-kafka==2.10.0", "confluent-kafka"]
 # Every library is held, whether or not the broker recognises it.
 LIBRARIES = [*UNPROMPTED, *PROMPTED, DROPPING[0]]
 INSTANCES = {"produce": 3, "consume": 3, "admin": 5}
+# After any leader change, this release keeps validating its position instead of fetching.
+STALLS_BY_ITSELF = Client("kafka-python==3.0.0", "consume")
 WATCH_SECONDS = 12
 OUTAGE_SECONDS = 3
 # The kill may interrupt an admin client's call, which then takes its timeout of 2 s.
@@ -47,7 +49,8 @@ def test_bystanders_pause_no_longer_than_without_holds(library):
                 each.wait_until_steady()
         bystanders = scene.running[:]
         for role in ("produce", "consume"):
-            scene.start(Client(library, role), coordinator=SURVIVORS[0])
+            if Client(library, role) != STALLS_BY_ITSELF:
+                scene.start(Client(library, role), coordinator=SURVIVORS[0])
         scene.wait_until_steady()
         assert count(cluster, "failover_holds") == 0
 
