@@ -1,9 +1,9 @@
 //! The last changes of leaders, in-sync replicas and brokers, with their causes.
 //!
 //! The history is part of the image: every node fills it in the same way when it applies records, and snapshots contain
-//! it. It therefore outlives controllers, nodes and the start of the log. A topic would instead be unwritable exactly
-//! when partitions have no leader. The history's size is limited. It is kept from metadata level 2 on, so it starts at
-//! the same entry on every node.
+//! it. The history therefore outlives controllers, nodes and the start of the log. A topic could not hold the history,
+//! because a topic is unwritable exactly when partitions have no leader. The history has a size limit, and begins at
+//! metadata level 2, so its first entry is the same on every node.
 //!
 //! This file has the changes of brokers, and which nodes were the active controller. The others are:
 //!

@@ -1,7 +1,7 @@
 //! ManagePlan (20000), which only Klamm has: previews, starts and controls plans. The active controller answers, except
 //! for the list of decisions, which every broker has in its image.
 //!
-//! As a Kafka API, it reuses the logins, the ACLs and the audit log. ApiVersions lists it only for Klamm's client.
+//! Plans use a Kafka API to share the logins, ACLs and audit log. ApiVersions lists that API only for Klamm's client.
 
 use klamm_broker::backend::RequestError;
 use klamm_metadata::Image;
