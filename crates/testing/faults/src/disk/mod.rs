@@ -56,6 +56,7 @@ mod unsynced;
 
 use std::ffi::CString;
 use std::fs::File;
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -215,7 +216,11 @@ impl Disk {
         // Force ends the connection. Otherwise, any mount namespace that has copied the mount would keep the session
         // alive. And if this process exited while one of its threads used a file, that thread would wait forever.
         match unmount(&self.at, UnmountFlags::FORCE) {
-            Ok(()) => mounted.session.join().context("stopping the file system"),
+            Ok(()) => match mounted.session.join() {
+                // A thread gets this error instead of `ENODEV` if it was reading a request as the connection ended.
+                Err(error) if error.kind() == ErrorKind::ConnectionAborted => Ok(()),
+                ended => ended.context("stopping the file system"),
+            },
             // Files are open, or a user namespace does not permit force. The session's threads end by themselves.
             Err(Errno::BUSY | Errno::PERM) => unmount(&self.at, UnmountFlags::DETACH).context("unmounting"),
             Err(error) => Err(error).context("unmounting"),
