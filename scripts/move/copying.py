@@ -180,7 +180,7 @@ def detect_recreated_topic(scene: Scene) -> str:
 
 def refuse_old_format(scene: Scene) -> str:
     if scene.kafka.version >= "3":
-        return "skipped, only Kafka 2.x writes it"
+        return "does not apply, because only Kafka 2.x writes that format"
     scene.kafka.create_topic("legacy", 1, "message.format.version=0.10.2")
     producer = records.producer(scene.kafka, {"enable.idempotence": False})
     producer.produce("legacy", b"0" * 100)

@@ -232,6 +232,12 @@ def test_the_proof_of_a_release_resumes_and_records_failures_and_skips(gate):
     gate.write("klamm", f"{klamm}# another build")
     assert prove() == (1, [])
     assert prove("--new", "scripted") == (1, ["scripted"])
+    # Other runs start while a step is running.
+    other_runs = ("./klamm scripted first", "./klamm --new first", "bin/cargo long")
+    gate.write("body", "".join(f"scripts/proofs/release {arguments} || true\n" for arguments in other_runs))
+    assert prove("--new", "scripted", "first") == (1, ["scripted", "first", "after-first"])
+    assert gate.output.endswith("2 passed, 0 failed, 0 incomplete, 2 not run\n")
+    assert (gate.root / "target/prove/release/scripted.0.log").read_text().count("Another run is in progress") == 2
     gate.write("Cargo.toml", "edited")
     assert prove() == (1, [])
 
