@@ -25,13 +25,13 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked --mount=t
  && mkdir -p /image/folders/var/lib/klamm /image/folders/tmp \
  && chmod 1777 /image/folders/tmp \
  && strip --output-file /image/klamm "$binary" \
- && deploy/copy-libraries /image/klamm /image/libraries \
- && deploy/copy-notices /image/notices \
+ && deploy/copy-libraries /image/klamm /image/base \
+ && deploy/copy-notices /image/base \
  && cp /etc/ssl/certs/ca-certificates.crt /image/ca-certificates.crt
 
 FROM scratch AS minimal
-COPY --from=files /image/libraries/ /
-COPY --from=files /image/notices/ /
+# The libraries share a layer with the notices: a static binary has none, and Docker's legacy builder fails on an empty layer.
+COPY --from=files /image/base/ /
 COPY --from=files /image/klamm /usr/bin/klamm
 COPY --from=files /image/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 # Folders that exist in the source keep mode and owner. A fresh volume gets its owner from /var/lib/klamm.
@@ -55,8 +55,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends busybox netcat-
 FROM scratch AS kafka
 COPY --from=kafka-files /image/kafka/ /
 COPY --from=files /image/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
-COPY --from=files /image/libraries/ /
-COPY --from=files /image/notices/ /
+COPY --from=files /image/base/ /
 COPY --from=files /image/klamm /usr/bin/klamm
 # Apache's and Confluent's images run as user 1000. Bitnami's image and OpenShift use other users in group 0.
 RUN klamm install-kafka-commands /usr/bin && klamm install-kafka-commands /opt/kafka/bin \
