@@ -29,6 +29,11 @@ struct Times {
     /// The value that the reader found at each offset, without what was cut off.
     log: BTreeMap<i64, Option<Value>>,
     cuts: Vec<i64>,
+    /// The offset at which the reader last found each value.
+    found_at: BTreeMap<Value, i64>,
+    /// Acknowledgements that contradict the reader. After a loss, a retry can succeed before the reader has noticed the
+    /// truncation, so the judge gets these events at the next truncation, or else at the end.
+    contradictions: Vec<Event>,
 }
 
 impl Times {
@@ -113,8 +118,14 @@ impl Ledger {
     /// Completes the verdict. Call it after every reader has read to the end, or has had the time to.
     pub fn finish(&self) -> Verdict {
         let mut inner = self.0.lock();
-        inner.judge.finish(Ending::Read);
-        Verdict::of(&inner.judge)
+        let Inner { judge, partitions } = &mut *inner;
+        for (&partition, times) in partitions {
+            for event in times.contradictions.drain(..) {
+                judge.step(partition, event);
+            }
+        }
+        judge.finish(Ending::Read);
+        Verdict::of(judge)
     }
 
     /// Sends without a response.
@@ -143,6 +154,7 @@ impl Recorder for Ledger {
     fn note(&self, at: Duration, partition: i32, event: Event) {
         let mut inner = self.0.lock();
         let times = inner.partitions.entry(partition).or_default();
+        let mut postponed = Vec::new();
         match event {
             Event::Settled {
                 value,
@@ -150,6 +162,9 @@ impl Recorder for Ledger {
             } => {
                 times.acknowledged.push(at);
                 times.places.push((value, offset));
+                if times.found_at.get(&value).is_some_and(|&found| found != offset) {
+                    return times.contradictions.push(event);
+                }
             }
             Event::Read {
                 reader: Reader::Partition(_),
@@ -159,14 +174,19 @@ impl Recorder for Ledger {
                 times.read.push(at);
                 times.offsets.push(offset);
                 times.log.insert(offset, value);
+                times.found_at.extend(value.map(|value| (value, offset)));
             }
             Event::Cut { offset } => {
                 times.cuts.push(offset);
                 times.log.split_off(&offset);
+                times.found_at.retain(|_, found| *found < offset);
+                postponed = std::mem::take(&mut times.contradictions);
             }
             _ => {}
         }
-        inner.judge.step(partition, event);
+        for event in [event].into_iter().chain(postponed) {
+            inner.judge.step(partition, event);
+        }
     }
 }
 
@@ -176,6 +196,34 @@ mod tests {
 
     fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn only_a_truncation_excuses_an_acknowledgement_at_another_offset() {
+        let [lost, retried] = [0, 1].map(|producer| Value { producer, number: 0 });
+        let read = |offset, value| Event::Read {
+            reader: Reader::Partition(0),
+            offset,
+            value: Some(value),
+        };
+        let acknowledged_at_zero = |value| Event::Settled {
+            value,
+            outcome: Outcome::Acknowledged { offset: 0, at: ms(0) },
+        };
+        for is_truncated in [false, true] {
+            let mut events = Vec::from([lost, retried].map(|value| Event::Sent { value }));
+            events.extend([acknowledged_at_zero(lost), read(0, lost), read(1, retried)]);
+            events.push(acknowledged_at_zero(retried));
+            if is_truncated {
+                events.extend([Event::Cut { offset: 0 }, read(0, retried)]);
+            }
+            let ledger = Ledger::new(1, false);
+            for event in events {
+                ledger.note(ms(0), 0, event);
+            }
+            let verdict = ledger.finish();
+            assert_eq!(verdict.inconsistent == 0, is_truncated, "{verdict:?}");
+        }
     }
 
     #[test]

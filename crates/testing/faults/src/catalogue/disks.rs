@@ -99,5 +99,9 @@ pub const FAULTS: &[Fault] = &[
         .within(4000)
         .quick(),
     of_disks(48, "flood-one-partition", Target::AllNodes, floods!(1)).within(2000),
-    of_disks(48, "flood-many-partitions", Target::AllNodes, floods!(24)).within(2000),
+    Fault {
+        // Each write is delayed, so a node with fewer threads would be slower than its leaders, and rightly leave the ISR.
+        settings: &["partition_threads=3"],
+        ..of_disks(48, "flood-many-partitions", Target::AllNodes, floods!(24)).within(2000)
+    },
 ];

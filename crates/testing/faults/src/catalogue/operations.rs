@@ -164,7 +164,8 @@ pub const FAULTS: &[Fault] = &[
             &[
                 Step::ReadFromVictim,
                 Step::LinkFault(Ways::ToOtherNodes, LinkFault::Cut),
-                Step::OutOfSync,
+                // A client may ask the victim, whose stale metadata still list it as in sync.
+                Step::Fenced,
                 Step::WritesBack,
                 Step::ReadToEnd,
                 Step::Clear,
