@@ -50,7 +50,7 @@ pub use io_fault::IoFault;
 pub use latencies::{Latencies, ReplicaLatency};
 pub use mirror::{Access, MirrorAction, MirrorPosition, MirrorWrite, SourceBatches, is_source_fault, source_fault};
 pub use producers::{ProducerTable, SnapshotError};
-pub use replica::{LatestOffset, ReadFrom, Replica};
+pub use replica::{ClaimedLog, LatestOffset, ReadFrom, Replica};
 pub use stalls::{Judge, Looks, isr_without};
 pub use throttle::{Rate, Throttle, ThrottleGrant, ThrottleUse};
 pub use throughputs::Throughputs;

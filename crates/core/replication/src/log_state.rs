@@ -84,6 +84,8 @@ pub(crate) struct LogState {
     pub accepted: Offset,
     pub written: Offset,
     pub flushed: Offset,
+    /// The end of the records that recovery has found. They may be durable although `flushed` is still lower.
+    pub recovered: Offset,
     pub high_watermark: HighWatermark,
     /// Below this offset, the log may lack expired tombstones and transaction markers.
     pub recopy_offset: Offset,
@@ -131,6 +133,7 @@ impl LogState {
             accepted: opened.log_end,
             written: opened.log_end,
             flushed: opened.flushed.min(opened.log_end),
+            recovered: opened.log_end,
             high_watermark,
             recopy_offset: opened.recopy_offset,
             epochs: EpochTable::new(opened.epochs, opened.log_start),
@@ -371,6 +374,7 @@ impl LogState {
         self.log_start_storing = None;
         self.accepted = log_end;
         self.written = log_end;
+        self.recovered = self.recovered.min(log_end);
         self.flushed = match truncation {
             Truncation::To(_) => self.flushed.min(log_end),
             Truncation::RestartAt(_) => log_end,

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_broker::api::{PartitionRole, PartitionStatus};
+use klamm_broker::api::PartitionStatus;
 use klamm_broker::controllers::Controllers;
 use klamm_broker::partitions::{LatencyReporter, Partitions};
 use klamm_broker::published_image::PublishedImage;
@@ -342,10 +342,6 @@ fn renew(logs: &mut Vec<ReplicaLog>, statuses: &[PartitionStatus]) {
         .collect();
     for status in statuses {
         let place = place_of(status);
-        // The log end of a stopped replica is unknown, so its earlier report stays.
-        if status.role == PartitionRole::Stopped {
-            continue;
-        }
         let before = known.get(&place);
         let log = ReplicaLog {
             topic_id: place.0.clone(),
@@ -366,6 +362,7 @@ fn renew(logs: &mut Vec<ReplicaLog>, statuses: &[PartitionStatus]) {
 
 #[cfg(test)]
 mod tests {
+    use klamm_broker::api::PartitionRole;
     use klamm_types::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition};
 
     use super::*;
@@ -396,11 +393,11 @@ mod tests {
         let mut logs = vec![log(1, (3, 2, 10)), log(2, (3, 3, 10)), log(3, (1, 1, 5))];
         let statuses = [
             now(1, PartitionRole::Leader, 2, 90),
-            now(2, PartitionRole::Stopped, -1, 0),
+            now(2, PartitionRole::Stopped, 4, 30),
             now(4, PartitionRole::Follower, 6, 7),
         ];
         renew(&mut logs, &statuses);
-        let expected = [log(1, (3, 2, 90)), log(2, (3, 3, 10)), log(4, (6, 6, 7))];
+        let expected = [log(1, (3, 2, 90)), log(2, (4, 4, 30)), log(4, (6, 6, 7))];
         assert_eq!(logs, expected);
     }
 }

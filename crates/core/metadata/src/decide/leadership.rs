@@ -23,7 +23,7 @@ use klamm_types::{DirectoryId, LeaderEpoch, NodeId, PartitionId, TopicId, TopicP
 use super::contenders::{settle_contenders, settle_doubt};
 use super::moves::finish_if_ready;
 use super::overlay::{Overlay, Why};
-use super::recover::{awaits_moved_logs, has_missing_logs};
+use super::recover::{awaits_moved_logs, awaits_unopened_log, has_missing_logs};
 use crate::image::{Image, LastKnown, LogEnd, PartitionState, Reassignment, Topic, directory_bytes};
 use crate::image::{furthest_log, furthest_reported_log};
 
@@ -319,7 +319,7 @@ impl Draft {
     /// longest log then leads as soon as it is alive. A topic that allows unclean elections does not wait for that.
     fn elect_with_loss(&self, image: &Image, topic: &Topic, new: &PartitionState) -> Elected {
         let is_held = image.has_recovery_hold() && !self.unclean_requested;
-        let awaits_brokers = is_held && !image.unreported_brokers().is_empty();
+        let awaits_brokers = is_held && (!image.unreported_brokers().is_empty() || awaits_unopened_log(image, new));
         if awaits_brokers || (image.has_recovery_hold() && awaits_moved_logs(new)) {
             return Elected::Clean(None);
         }

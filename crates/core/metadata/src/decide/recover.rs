@@ -127,6 +127,14 @@ pub(super) fn awaits_moved_logs(state: &PartitionState) -> bool {
     has_moved && state.last_known_elr.len() - missing < state.replication_factor().min(state.target().len())
 }
 
+/// Whether an I/O error keeps a log on a working disk closed. Its broker retries, and then reports the log's end.
+pub(super) fn awaits_unopened_log(image: &Image, state: &PartitionState) -> bool {
+    state.last_known_elr.iter().any(|known| {
+        let can_report = image.broker(known.broker).is_some() && !image.is_replica_offline(state, known.broker);
+        known.log_end == Some(LogEnd::OFFLINE) && can_report
+    })
+}
+
 pub(super) fn has_missing_logs(state: &PartitionState) -> bool {
     let mut ends = state.last_known_elr.iter().filter_map(|known| known.log_end);
     ends.any(LogEnd::is_missing)

@@ -46,6 +46,7 @@ enum Basis {
 
 /// Higher reported epochs are refused, because they would use up the numbers.
 pub(super) const LEADER_EPOCH_MAX: i32 = i32::MAX / 2;
+const UNOPENED: &str = "the log could not be opened at startup";
 const OFFLINE: &str = "the replica's directory is offline";
 const SHORT: &str = "its directory is missing, or has lost committed records";
 
@@ -337,7 +338,7 @@ fn settle_partition(
             claim => claim,
         };
         draft.disqualified.insert(broker, claim);
-        (why.cause, why.evidence) = (Cause::ReplicaStopped, "the log could not be opened at startup");
+        (why.cause, why.evidence) = (Cause::ReplicaStopped, UNOPENED);
     } else if found.is_damaged {
         draft.disqualified.insert(broker, None);
         why.cause = Cause::Damage;

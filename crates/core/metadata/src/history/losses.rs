@@ -6,6 +6,14 @@ use klamm_types::{LeaderEpoch, NodeId, TopicPartition};
 use super::PartitionEntry;
 use crate::image::Image;
 
+/// After these events, an election may compare the other logs without the replica's own.
+const LOG_UNAVAILABLE: [Cause; 4] = [
+    Cause::Unregistered,
+    Cause::Damage,
+    Cause::ReplicaStopped,
+    Cause::Directory,
+];
+
 impl Image {
     /// The leader epoch after which every election is known to have been clean. The current leader has all committed
     /// records of this epoch and later ones. Unverified elections count as unclean, and so do elections that the history
@@ -29,10 +37,13 @@ impl Image {
             .iter()
             .rev()
             .take_while(|entry| !entry.after.isr.contains(&broker));
+        let was_unavailable = out_of_sync
+            .clone()
+            .any(|entry| entry.reason.broker == Some(broker) && LOG_UNAVAILABLE.contains(&entry.reason.cause));
         out_of_sync.any(|entry| {
             let was_complete = entry.before.isr.contains(&broker) || entry.before.elr.contains(&broker);
             let was_candidate = entry.before.last_known_elr.contains(&broker);
-            let has_compared_logs = entry.reason.cause == Cause::LastKnownElection;
+            let has_compared_logs = entry.reason.cause == Cause::LastKnownElection && !was_unavailable;
             entry.possible_loss && (was_complete || (was_candidate && !has_compared_logs))
         })
     }

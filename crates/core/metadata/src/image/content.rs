@@ -196,7 +196,7 @@ impl LogEnd {
     pub(crate) const NEW_DISK: LogEnd = LogEnd::without_epoch(-1);
     /// After a quorum recovery, the replica's data directory is intact but no longer has the log.
     pub(crate) const DELETED: LogEnd = LogEnd::without_epoch(-2);
-    /// The replica's directory is offline. The log counts again if the directory returns intact.
+    /// The replica's directory is offline, or an I/O error hides the log's end. The log counts again if it returns intact.
     pub(crate) const OFFLINE: LogEnd = LogEnd::without_epoch(-3);
     /// An I/O error has stopped the replica while it held every committed record. The replica becomes eligible again
     /// once recovery has found its log whole.

@@ -19,7 +19,31 @@ pub(super) struct Reporting {
     pub next_at: Moment,
 }
 
+/// The end of a log, by which an election ranks the replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClaimedLog {
+    pub end: Offset,
+    /// The leader epoch of the last record; `NONE` in an empty log.
+    pub last_epoch: LeaderEpoch,
+    /// A later leader epoch that began with exactly this log.
+    pub endorsed_epoch: Option<LeaderEpoch>,
+}
+
 impl Replica {
+    /// The log that a running broker reports when it registers again. A stopped replica claims only the records that it
+    /// may have acknowledged, because the I/O error may have destroyed the later ones.
+    pub fn claimed_log(&self) -> ClaimedLog {
+        let end = match &self.view {
+            Some(view) if self.fault.is_some() => self.log.counted(view.settings.durability).max(self.log.recovered),
+            _ => self.log.written,
+        };
+        ClaimedLog {
+            end,
+            last_epoch: self.log.epochs.last_record_epoch(end),
+            endorsed_epoch: self.log.endorsed_epoch(end),
+        }
+    }
+
     pub(super) fn report_log(&mut self, now: Moment, effects: &mut Vec<Effect>) {
         let known = self.reporting.take();
         let Some(view) = &self.view else { return };

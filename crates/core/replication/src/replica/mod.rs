@@ -49,6 +49,7 @@ use crate::view::{Durability, Limits, OpenedLog, PartitionView};
 use parked::ParkedFetches;
 use tier::TierWork;
 
+pub use log_reports::ClaimedLog;
 pub use queries::{LatestOffset, ReadFrom};
 
 /// If a tick is late by more than this, the process was probably paused, and the leader measures lag afresh.

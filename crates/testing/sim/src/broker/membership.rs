@@ -2,8 +2,6 @@
 
 use klamm_metadata_records::requests::LastRun;
 use klamm_partition::RecoveredReplica;
-use klamm_replication::Role;
-use klamm_types::LeaderEpoch;
 
 use super::hosted::Process;
 use crate::world::{AtProcess, World};
@@ -24,13 +22,10 @@ impl World {
             let is_own =
                 |(drive, replica): &(usize, RecoveredReplica)| (*drive, replica.partition) == (own.drive, own.named.id);
             let position = earlier.iter().position(is_own);
-            let before = position.map(|position| earlier.swap_remove(position));
-            if own.replica.role() == Role::Stopped {
-                host.recovered.extend(before);
-                continue;
-            }
-            let before = before.map(|(_, before)| before);
-            let last_epoch = own.log.epochs_with_tier().latest().unwrap_or(LeaderEpoch::NONE);
+            let before = position.map(|position| earlier.swap_remove(position).1);
+            let claimed = own.replica.claimed_log();
+            let of_segments = own.log.last_epoch().filter(|_| own.log.log_end_offset() == claimed.end);
+            let last_epoch = of_segments.unwrap_or(claimed.last_epoch);
             let highest = before.as_ref().map_or(last_epoch, |before| before.highest_leader_epoch);
             let replica = RecoveredReplica {
                 partition: own.named.id,
@@ -38,8 +33,8 @@ impl World {
                 is_unopened: false,
                 highest_leader_epoch: highest.max(last_epoch),
                 last_epoch,
-                endorsed_epoch: own.replica.endorsed_epoch(),
-                log_end_offset: own.log.log_end_offset(),
+                endorsed_epoch: claimed.endorsed_epoch,
+                log_end_offset: claimed.end,
                 unflushed: before.is_some_and(|before| before.unflushed),
             };
             host.recovered.push((own.drive, replica));

@@ -10,7 +10,7 @@ use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{Cause, FeatureLevel};
 use klamm_types::{LeaderEpoch, NodeId, TopicPartition};
 
-use super::{Basis, OFFLINE, Report};
+use super::{Basis, OFFLINE, Report, UNOPENED};
 use crate::decide::directories::with_directory;
 use crate::decide::leadership::Draft;
 use crate::decide::overlay::{Overlay, Why};
@@ -28,6 +28,7 @@ pub(super) fn settle_by_log(report: &Report, key: TopicPartition, state: &Partit
     draft.epoch_floor = found.log.map_or(LeaderEpoch::NONE, |log| log.highest_leader_epoch);
     let has_directory = assigned.is_some_and(|id| report.directories.contains_key(&id));
     let (claim, evidence) = match found.log {
+        _ if found.is_stopped => (Some(LogEnd::OFFLINE), UNOPENED),
         _ if found.is_damaged => (None, "the replica was found damaged at startup"),
         Some(log) => (Some(log.end), "the replica is ranked by its log end offset alone"),
         None if is_offline => (Some(LogEnd::OFFLINE), OFFLINE),
@@ -35,13 +36,19 @@ pub(super) fn settle_by_log(report: &Report, key: TopicPartition, state: &Partit
         None => (Some(LogEnd::NEW_DISK), "the replica's directory is new"),
     };
     draft.disqualified.insert(broker, claim);
-    if claim != Some(LogEnd::OFFLINE) {
+    if found.is_stopped || claim != Some(LogEnd::OFFLINE) {
         draft.directories = with_directory(state, broker, found.directory);
     }
     if state.isr.is_empty() {
         draft.candidate = Some(broker);
     }
-    (draft, Why::new(Cause::QuorumRecovered, evidence).about(broker))
+    let cause = match claim {
+        _ if found.is_stopped => Cause::ReplicaStopped,
+        None => Cause::Damage,
+        Some(LogEnd::OFFLINE) => Cause::Directory,
+        Some(_) => Cause::QuorumRecovered,
+    };
+    (draft, Why::new(cause, evidence).about(broker))
 }
 
 /// Aims the partition's move at the replicas with the longest logs, followed by replicas that have yet to report.

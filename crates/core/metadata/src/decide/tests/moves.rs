@@ -95,6 +95,29 @@ fn the_history_tells_which_logs_may_hold_lost_records() {
 }
 
 #[test]
+fn an_election_after_a_recovery_passes_over_every_log_that_it_has_not_compared() {
+    for (command, is_passed_over) in [
+        ("register 2 log=t-0:0:40", false),
+        ("register 2 log=t-0:0:90 damaged=t-0", true),
+        ("unregister 2", true),
+    ] {
+        let mut world = World::with_brokers(2);
+        for step in [
+            "create t replicas=1,2",
+            "recover",
+            "register 1 log=t-0:0:50",
+            command,
+            "unfence 1",
+        ] {
+            world.run(step);
+        }
+        assert_eq!(world.partition("t-0").leader, Some(NodeId(1)), "{command}");
+        let id = world.overlay().partitions_where(|_, _| true)[0];
+        assert_eq!(world.image.was_passed_over(id, NodeId(2)), is_passed_over, "{command}");
+    }
+}
+
+#[test]
 fn no_replica_is_removed_before_a_recovery_has_compared_the_logs() {
     let mut world = World::with_brokers(3);
     for command in [

@@ -64,6 +64,26 @@ fn a_failed_write_or_flush_stops_the_replica() {
 }
 
 #[test]
+fn a_stopped_replica_claims_its_flushed_records() {
+    for (is_flushed, end) in [(false, 10), (true, 11)] {
+        let mut stage = Stage::with_log(10, 8);
+        stage.lead(5);
+        for request in [1, 2] {
+            stage.produce(request, plain(1), Acks::All);
+            stage.written(request);
+        }
+        if is_flushed {
+            stage.flushed(1, 11);
+        }
+        assert_eq!(stage.replica.claimed_log().end, Offset(12));
+        stage.step(Event::DiskFailed(IoFault::Unknown));
+        let claimed = stage.replica.claimed_log();
+        assert_eq!(claimed.end, Offset(end));
+        assert_eq!(claimed.last_epoch == LeaderEpoch(5), is_flushed);
+    }
+}
+
+#[test]
 fn a_flush_that_cannot_open_a_file_is_repeated() {
     let mut stage = Stage::leading();
     stage.produce(1, plain(1), Acks::None);

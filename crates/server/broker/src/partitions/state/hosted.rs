@@ -232,7 +232,9 @@ impl Hosted {
 
     pub fn status(&self, log: Option<&Log>) -> PartitionStatus {
         use klamm_replication::Role;
-        let view = self.replica.partition_view();
+        let (view, claimed) = (self.replica.partition_view(), self.replica.claimed_log());
+        // A segment may still know the epoch of deleted records.
+        let whole_log = log.filter(|log| log.log_end_offset() == claimed.end);
         PartitionStatus {
             partition: self.id,
             role: match self.replica.role() {
@@ -243,9 +245,9 @@ impl Hosted {
             },
             leader: self.hint(),
             log_start_offset: self.replica.log_start(),
-            log_end_offset: self.replica.log_end(),
-            last_epoch: log.and_then(Log::last_epoch).unwrap_or(self.replica.last_epoch()),
-            endorsed_epoch: self.replica.endorsed_epoch(),
+            log_end_offset: claimed.end,
+            last_epoch: whole_log.and_then(Log::last_epoch).unwrap_or(claimed.last_epoch),
+            endorsed_epoch: claimed.endorsed_epoch,
             flushed_offset: self.replica.flushed(),
             high_watermark: self.replica.high_watermark(),
             size_bytes: log.map_or(0, Log::size_bytes),
