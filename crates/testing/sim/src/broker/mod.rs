@@ -56,6 +56,8 @@ use crate::world::{AtProcess, SimEvent, Whose, wall_at};
 pub struct Broker {
     pub node: NodeId,
     pub drives: Vec<Drive>,
+    /// The disks that were replaced. Only the check of set-aside records reads them.
+    pub former_drives: Vec<Drive>,
     /// By partition, for each replica that these disks have had.
     pub files: BTreeMap<usize, Files>,
     /// The image as of the last applied entry; stored in a file across restarts.
@@ -165,6 +167,7 @@ impl Broker {
             drives: (0..disks as u128)
                 .map(|number| Drive::new(random ^ (number << 1)))
                 .collect(),
+            former_drives: Vec::new(),
             files: BTreeMap::new(),
             image: Image::new(),
             life: 0,
@@ -222,7 +225,9 @@ impl Broker {
                 },
             )
         };
+        let disks = self.drives.len();
         *self = Broker {
+            former_drives: self.former_drives.drain(..).chain(self.drives.drain(..)).collect(),
             files: self.files.iter().map(emptied).collect(),
             is_gone: self.is_gone,
             life: self.life,
@@ -230,7 +235,7 @@ impl Broker {
             drift: self.drift,
             image: std::mem::take(&mut self.image),
             entry_coming: self.entry_coming,
-            ..Broker::new(self.node, self.drives.len(), random)
+            ..Broker::new(self.node, disks, random)
         };
     }
 

@@ -106,8 +106,9 @@ impl Ledger {
         self.lineage.end_before(self.since)
     }
 
-    /// Takes a new leader's log, which ends at `end`, for the committed records.
-    pub fn restart(&mut self, epoch: LeaderEpoch, log: &[Batch], end: Offset) -> Result<(), Broken> {
+    /// Takes a new leader's log, which still holds the offsets `held`, for the committed records.
+    pub fn restart(&mut self, epoch: LeaderEpoch, log: &[Batch], held: Range<Offset>) -> Result<(), Broken> {
+        let end = held.end;
         let (old, start) = (std::mem::take(self), log.first().map_or(end, Batch::base_offset));
         *self = Ledger {
             writer: if old.seal.is_some() { Writer::Mirror } else { old.writer },
@@ -133,6 +134,10 @@ impl Ledger {
             }
             self.log.covered(placed(batch))?;
             self.add(batch, epoch)?;
+            // The leader may never have seen the producers of deleted batches.
+            if batch.next_offset() <= held.start {
+                self.order = Order::after_loss();
+            }
         }
         self.has_lost_mirrored = self.writer == Writer::Mirror;
         Ok(())

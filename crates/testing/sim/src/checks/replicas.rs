@@ -67,6 +67,8 @@ impl Checks<'_> {
             Alarm::DiskFailed | Alarm::Damaged { .. } => {}
             _ if excused => {}
             Alarm::FollowerLostData { follower, .. } if self.was_damaged(follower, here.partition) => {}
+            // The follower has lost one of its disks, and the leader has yet to see its removal from the ISR.
+            Alarm::FollowerLostData { follower, .. } if self.is_out_after_disk_loss(follower, here.partition) => {}
             // The follower has carried out a deletion that its new leader has missed.
             Alarm::FollowerLostData { high_watermark, .. }
                 if self.ledgers[here.partition].front.deletable() >= high_watermark.into() => {}
@@ -76,6 +78,16 @@ impl Checks<'_> {
                 self.hold(Err(no_false_alarm(format!("{} raises {alarm:?}", here.replica_id()))));
             }
         }
+    }
+
+    fn is_out_after_disk_loss(&self, node: NodeId, partition: usize) -> bool {
+        let broker = self.brokers.iter().find(|broker| broker.node == node);
+        let has_failed_disk = broker.is_some_and(|broker| broker.drives.iter().any(|drive| drive.has_failed));
+        has_failed_disk
+            && self
+                .controller
+                .state(partition)
+                .is_some_and(|state| !state.is_complete(node))
     }
 
     fn was_damaged(&self, node: NodeId, partition: usize) -> bool {
@@ -164,6 +176,8 @@ impl Checks<'_> {
                     }
                 }
                 Ok(_) if self.ledgers[here.partition].is_compacted() => break,
+                // Without an epoch, the originals of a damaged log are unknown until its repair.
+                Ok(_) if here.own.last_epoch().is_none() && here.own.log.needs_repair() => break,
                 Ok(_) => {
                     let what = format!("nothing to read at {} below {bound}", here.own.checked);
                     self.hold(Err(core_orderings(what)));

@@ -74,7 +74,7 @@ impl Checks<'_> {
             self.forget_group_state();
         }
         let log = self.ledgers[partition].lineage.log(here.own.last_epoch(), end);
-        self.ledgers[partition].restart(epoch, &log, end)?;
+        self.ledgers[partition].restart(epoch, &log, here.own.log_start()..end)?;
         self.transactions.observer.restart(partition, self.plan.setup.mirroring);
         for batch in &log {
             self.watch_transactions(here, batch);

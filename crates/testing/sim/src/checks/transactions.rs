@@ -27,6 +27,8 @@ pub struct Observer {
     partitions: Vec<OpenTransactions>,
     /// By partition.
     aborted: Vec<Vec<Aborted>>,
+    /// By partition: the aborts before a permitted loss. A tiered object still lists an abort whose marker is lost.
+    once_aborted: Vec<Vec<Aborted>>,
     /// By partition: the first offset that the observer has seen. A log that is shown again may lack its front.
     first_seen: Vec<Option<Offset>>,
     /// By partition: whether the batches still come from a mirror's source, whose transactions are not numbered.
@@ -47,6 +49,7 @@ impl Observer {
             doubted_through: 0,
             partitions: vec![OpenTransactions::default(); partitions],
             aborted: vec![Vec::new(); partitions],
+            once_aborted: vec![Vec::new(); partitions],
             first_seen: vec![None; partitions],
             is_mirrored: vec![setup.mirroring; partitions],
             undecided: vec![BTreeMap::new(); partitions],
@@ -71,7 +74,7 @@ impl Observer {
     pub fn restart(&mut self, partition: usize, is_mirrored: bool) {
         if partition < self.partitions.len() {
             self.skipped(partition);
-            self.aborted[partition].clear();
+            self.once_aborted[partition].append(&mut self.aborted[partition]);
             self.first_seen[partition] = None;
             self.is_mirrored[partition] = is_mirrored;
         }
@@ -205,11 +208,14 @@ impl Observer {
         let covers = |producer, offsets: Range<Offset>| producer == header.producer_id && offsets.contains(&base);
         let mut aborted = self.aborted[partition].iter();
         let is_aborted = aborted.any(|known| covers(known.producer, known.first..known.marker));
-        if is_aborted
-            == told
-                .iter()
-                .any(|told| covers(told.producer_id, told.first_offset..told.last_offset))
-        {
+        let abort = told
+            .iter()
+            .find(|told| covers(told.producer_id, told.first_offset..told.last_offset));
+        let was_aborted = abort.is_some_and(|told| {
+            let mut earlier = self.once_aborted[partition].iter();
+            earlier.any(|known| known.marker == told.last_offset && covers(known.producer, known.first..known.marker))
+        });
+        if is_aborted == abort.is_some() || was_aborted {
             return Ok(());
         }
         Err(Broken {

@@ -99,7 +99,8 @@ impl World {
         broker.clean_stop = false;
         let (failed, is_replaced) = (&mut broker.drives[drive], rng.per_mille(500));
         if is_replaced {
-            *failed = Drive::new(u128::from(rng.number()) << 64);
+            let empty = Drive::new(u128::from(rng.number()) << 64);
+            broker.former_drives.push(std::mem::replace(failed, empty));
         } else {
             failed.has_failed = false;
             failed.disk.take_faults();

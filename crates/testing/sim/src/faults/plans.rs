@@ -9,6 +9,7 @@ use klamm_metadata_records::requests::{ManagePlanRequest, PlanAction};
 
 use super::moves::{RATES, SUFFICIENT_RATE};
 use crate::broker::End;
+use crate::broker::Files;
 use crate::metadata::drive_path;
 use crate::rng::Rng;
 use crate::world::World;
@@ -110,6 +111,8 @@ impl World {
                     "broker {node} is removed, but has partition {partition}"
                 ))));
             }
+            // The broker may not have heard that its replicas have moved away.
+            self.brokers[leaver].files.values_mut().for_each(Files::note_release);
             self.switch_off(leaver);
         }
     }

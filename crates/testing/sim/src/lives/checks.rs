@@ -32,6 +32,9 @@ pub struct Ledger {
     batches: BTreeMap<TopicPartition, BTreeMap<Offset, u32>>,
     /// Each heir, and the random part of an inherited object's key.
     heirlooms: BTreeSet<(usize, u64)>,
+    /// The same for each dead owner whose object an heir has deleted after a takeover. The owner's points may still find
+    /// the original in another cluster's folder, but cannot rely on it.
+    forfeited: BTreeSet<(usize, u64)>,
     /// The topics that report a dependence on another cluster, or did so when they ended.
     dependent: BTreeSet<TopicId>,
     pub points: Vec<KeptPoint>,
@@ -79,8 +82,7 @@ impl Ledger {
         let owner = self.owners[&generation_of(key)?];
         let is_reported =
             owner != user && deleter != user && topic.is_some_and(|topic| self.dependent.contains(&topic));
-        let is_heir = random_of(key).is_some_and(|random| self.heirlooms.contains(&(deleter, random)));
-        let is_forced = owner == user && self.dead.contains(&owner) && is_heir;
+        let is_forced = random_of(key).is_some_and(|random| self.forfeited.contains(&(user, random)));
         // The heir could not copy the object, and has reported that until the records were deleted.
         let was_lost = owner != user && !was_intact;
         (!is_reported && !is_forced && !was_lost).then_some(deleter)
@@ -93,6 +95,14 @@ impl Surroundings {
         if self.store.delete(key)? {
             self.say(cluster, "deletes", key);
             self.ledger.deleted.insert(key.to_owned(), (cluster.number, was_intact));
+            let ledger = &mut self.ledger;
+            if let Some((generation, random)) = generation_of(key).zip(random_of(key))
+                && let Some(&owner) = ledger.owners.get(&generation)
+                && ledger.dead.contains(&owner)
+                && ledger.heirlooms.contains(&(cluster.number, random))
+            {
+                ledger.forfeited.insert((owner, random));
+            }
         }
         Ok(())
     }
