@@ -45,10 +45,15 @@ impl Checks<'_> {
                 let segments = segment_files(disk, &directory).map_err(core_orderings)?;
                 in_logs.extend(batches_in(disk, &segments)?);
             }
-            // A copy is readable even if the disk has failed.
-            let former = broker.former_drives.iter();
-            let former: Vec<SimDisk> = former.map(|drive| SimDisk::from_state(drive.disk.state())).collect();
-            for disk in broker.drives.iter().map(|drive| &drive.disk).chain(&former) {
+            for drive in &broker.former_drives {
+                drive.disk.take_faults();
+            }
+            for disk in broker
+                .drives
+                .iter()
+                .chain(&broker.former_drives)
+                .map(|drive| &drive.disk)
+            {
                 for entry in set_aside::list(disk, Path::new("/")).map_err(core_orderings)? {
                     aside.extend(batches_in(disk, &entry.segments)?);
                 }
