@@ -12,6 +12,9 @@ oddity = sys.argv[1]
 brokers = {"bootstrap.servers": os.environ["KLAMM_BOOTSTRAP"]}
 # Like most programs, this one begins at the end of the topic.
 settings = {"group.id": "odd", "enable.auto.commit": False, "group.protocol": "consumer"}
+if oddity == "one-offset":
+    # Otherwise, a partition that never gets a commit would lose inputs too, which is a second mistake.
+    settings["auto.offset.reset"] = "earliest"
 consumer = Consumer({**brokers, **settings})
 producer = Producer({**brokers, "transactional.id": str(uuid.uuid4()) if oddity == "random-id" else "odd"})
 producer.init_transactions()
