@@ -62,8 +62,8 @@ export function run({ bootstrap }, args, input = "") {
 }
 
 /** Asks the console's server, as its pages do. */
-export async function post(cluster, path, body) {
-  const headers = { "content-type": "application/json" };
+export async function post(cluster, path, body, type = "application/json") {
+  const headers = { "content-type": type };
   const answer = await fetch(`${cluster.address}/${path}`, { method: "POST", headers, body: JSON.stringify(body) });
   if (!answer.ok) throw new Error(`${path}: ${await answer.text()}`);
   return answer.status === 204 ? undefined : answer.json();

@@ -58,7 +58,7 @@ async function fill(context, cluster, source) {
   await post(cluster, `subjects/${ORDERS}-value/versions`, { schema });
   klamm(`config alter --topic ${ORDERS} confluent.value.schema.validation=true klamm.schema.validation.mode=report`);
   // The value starts with an unknown schema id.
-  await post(cluster, `topics/${ORDERS}`, { records: [{ value: "AAAAMDk=" }] });
+  await post(cluster, `topics/${ORDERS}`, { records: [{ value: "AAAAMDk=" }] }, "application/vnd.kafka.binary.v2+json");
   klamm("config alter --cluster klamm.backup.max.loss.ms=1h");
   klamm("backup now");
   run(source, ["topic", "create", long("mirrored")]);
