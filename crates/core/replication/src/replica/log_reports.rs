@@ -30,8 +30,8 @@ pub struct ClaimedLog {
 }
 
 impl Replica {
-    /// The log that a running broker reports when it registers again. A stopped replica claims only the records that it
-    /// may have acknowledged, because the I/O error may have destroyed the later ones.
+    /// The log end for a running broker's next registration. A stopped replica leaves out the records that did not count
+    /// as durable yet, because the I/O error may have destroyed those records.
     pub fn claimed_log(&self) -> ClaimedLog {
         let end = match &self.view {
             Some(view) if self.fault.is_some() => self.log.counted(view.settings.durability).max(self.log.recovered),
