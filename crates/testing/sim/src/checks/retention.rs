@@ -2,6 +2,7 @@
 
 use klamm_invariants::{Broken, Invariant};
 use klamm_log::{Disk, Log};
+use klamm_record::Batch;
 use klamm_replication::Access;
 use klamm_types::Offset;
 
@@ -83,15 +84,21 @@ impl Checks<'_> {
             return Ok(());
         };
         let (start, end) = (log.log_start_offset(), log.log_end_offset().min(ledger.committed_end()));
-        let (mut batches, mut next) = (Vec::new(), start);
-        while let Ok(more) = read_batches(log, next, 1 << 16, end)
-            && let Some(last) = more.last()
-        {
-            next = last.next_offset();
-            batches.extend(more);
-        }
-        records.check_deletions(&batches, start..next)
+        let batches = readable_batches(log, end);
+        records.check_deletions(&batches, start..batches.last().map_or(start, Batch::next_offset))
     }
+}
+
+/// A log's batches from its start to `end`, or to the first failed read.
+pub(super) fn readable_batches(log: &Log, end: Offset) -> Vec<Batch> {
+    let (mut batches, mut next) = (Vec::new(), log.log_start_offset());
+    while let Ok(more) = read_batches(log, next, 1 << 16, end)
+        && let Some(last) = more.last()
+    {
+        next = last.next_offset();
+        batches.extend(more);
+    }
+    batches
 }
 
 fn front_kept(what: String) -> Broken {

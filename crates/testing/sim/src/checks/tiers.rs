@@ -1,5 +1,6 @@
 //! Checks the bucket against the pointers, the ledgers and the replicas' disks.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use klamm_hosting::tier_of;
@@ -10,6 +11,7 @@ use klamm_tiering::{Footer, Manifest, ObjectEntry, Page};
 use klamm_types::{LeaderEpoch, Offset};
 
 use super::Checks;
+use super::retention::readable_batches;
 use crate::broker::{Here, Hosted, batches_of, read_batches};
 use crate::tier::Seen;
 
@@ -119,6 +121,18 @@ impl Checks<'_> {
         tiers_complete(local_start, front.deletable(), tiered)
     }
 
+    /// A batch can grow when compaction gives it a delete horizon, because the timestamp deltas get longer.
+    fn sizes_with_delete_horizon(&self, here: &Here<'_>) -> BTreeMap<Offset, u64> {
+        let log = &here.own.log;
+        let local = readable_batches(log, log.log_end_offset());
+        let tiered = self.tiered_batches(here.partition).into_iter().flatten();
+        let batches = local.into_iter().chain(tiered);
+        batches
+            .filter(|batch| batch.header().attributes.has_delete_horizon())
+            .map(|batch| (batch.base_offset(), batch.size() as u64))
+            .collect()
+    }
+
     /// A writer is about to commit this log start.
     pub fn check_total_retention(&mut self, here: &Here<'_>, log_start: Offset, seen: Seen) {
         let (ledger, now) = (&self.ledgers[here.partition], self.true_wall());
@@ -129,10 +143,14 @@ impl Checks<'_> {
         self.counts.expired_tiers += 1;
         if self.is_current(here) {
             let deleted: Vec<_> = ledger.batches_in(deletable..log_start, now).collect();
-            let remaining = ledger.batches_in(log_start..seen.high_watermark, now);
-            let remaining = remaining.map(|batch| batch.bytes).sum::<u64>() + seen.uncommitted_bytes;
-            let permitted = if log_start <= ledger.committed_end() {
+            let permits = |sizes: BTreeMap<Offset, u64>| {
+                let remaining = ledger.batches_in(log_start..seen.high_watermark, now);
+                let remaining = remaining.map(|batch| batch.bytes.max(sizes.get(&batch.base).copied().unwrap_or(0)));
+                let remaining = remaining.sum::<u64>() + seen.uncommitted_bytes;
                 self.plan.setup.retention.permits(&deleted, remaining, seen.wall)
+            };
+            let permitted = if log_start <= ledger.committed_end() {
+                permits(BTreeMap::new()).or_else(|_| permits(self.sizes_with_delete_horizon(here)))
             } else {
                 ledger.front.begins(log_start)
             };
