@@ -64,7 +64,7 @@ fn a_failed_write_or_flush_stops_the_replica() {
 }
 
 #[test]
-fn a_stopped_replica_claims_its_flushed_records() {
+fn a_stopped_replica_claims_its_flushed_and_recovered_records() {
     for (is_flushed, end) in [(false, 10), (true, 11)] {
         let mut stage = Stage::with_log(10, 8);
         stage.lead(5);
@@ -81,6 +81,17 @@ fn a_stopped_replica_claims_its_flushed_records() {
         assert_eq!(claimed.end, Offset(end));
         assert_eq!(claimed.last_epoch == LeaderEpoch(5), is_flushed);
     }
+
+    // The previous process may have acknowledged the records above the recovery point.
+    let mut stage = Stage::open(OpenedLog {
+        log_end: Offset(10),
+        flushed: Offset(4),
+        epochs: [(LeaderEpoch(1), Offset(0))].into_iter().collect(),
+        ..OpenedLog::default()
+    });
+    stage.lead(5);
+    stage.step(Event::DiskFailed(IoFault::Unknown));
+    assert_eq!(stage.replica.claimed_log().end, Offset(10));
 }
 
 #[test]
