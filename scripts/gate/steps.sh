@@ -161,7 +161,7 @@ step damaged-files 30 needs=venv,cc,build,binaries reads="$python",tests/damaged
 run_damaged-files() {
   local form=--quick
   [ -n "$quick" ] || form=--old=$(tests/upgrade/released)
-  tests/damaged-files/run "$tested/klamm" --dynamic "$target/debug/klamm" "$form"
+  tests/damaged-files/run "$tested/klamm" --dynamic "$target/debug/klamm" "$form" ${WRITE_FIGURES:+--record}
 }
 
 step check 15 needs=venv,build,binaries reads="$python",tests/check,docs/examples,crates/client
