@@ -66,7 +66,9 @@ def test_a_broker_removes_and_unregisters_controllers(nodes: Nodes, tmp_path: Pa
     unregister = f"ClusterTool unregister-controller --bootstrap-server {nodes.bootstrap} --id"
 
     def directories() -> dict[str, str]:
-        return dict(re.findall(r"^(\d)\s+(\S+)", tool(f"{quorum} describe --replication"), re.MULTILINE))
+        found = dict(re.findall(r"^(\d)\s+(\S+)", tool(f"{quorum} describe --replication"), re.MULTILINE))
+        assert found.pop(str(BROKER), None), "Kafka lists a broker as an observer"
+        return found
 
     def remove(node: str) -> str:
         return f"{quorum} remove-controller --controller-id {node} --controller-directory-id={before[node]}"

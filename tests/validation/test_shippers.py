@@ -114,7 +114,9 @@ def test_a_real_shipper_loses_no_line_under_a_quota_while_leaders_are_killed(shi
             until("the shipper is writing", lambda before=before: count() > before)
             cluster.kill(victim)
             cluster.start(victim)
-        until("enough records are stored", lambda: count() >= len(sent))
+        # If one broker now leads every partition, its quota needs over a minute for the backlog.
+        while (stored := count()) < len(sent):
+            until("more records are stored", lambda: count() > stored)
         until("every line is stored", lambda: {json.loads(one)["log"] for one in values(cluster, "logs")} == set(sent))
         print(f"{shipper}: {len(sent)} lines, {count() - len(sent)} repeated")
         assert count() < 2 * len(sent)
