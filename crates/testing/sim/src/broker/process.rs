@@ -94,6 +94,11 @@ impl World {
             waiting.push_back(Command::Replica(what));
         } else if let Some(mut here) = process.here(replica_id) {
             self.at_replica(&mut here, what);
+        } else if let AtReplica::Produce(asked) = &what {
+            let topic = self.controller.partition(replica_id.partition).id().topic;
+            if self.brokers[replica_id.broker].image.topic(topic).is_none() {
+                self.producers[asked.client].note_unknown_topic(asked.attempt);
+            }
         } else if let AtReplica::Event(event) = what
             && let Event::Subscribe(subscribe) = *event
         {
@@ -125,6 +130,7 @@ impl World {
                 here.own.damage_heard_at = Some(entries);
                 self.confirm_damage_report(here);
             }
+            AtReplica::Produce(asked) if self.producers[asked.client].follows_unknown_topic(asked.attempt) => {}
             AtReplica::Produce(asked) => self.produce(here, *asked),
             AtReplica::Written(written) => self.write_in_transaction(here, *written),
             AtReplica::Marked(marked) => self.write_marker(here, *marked),

@@ -1,5 +1,7 @@
 //! The checks at the end of a run: what still keeps the cluster from being healthy, and whether its logs agree.
 
+use std::collections::BTreeSet;
+
 use klamm_invariants::{Broken, Invariant, core_orderings};
 use klamm_log::Log;
 use klamm_metadata::config::HISTORY_TOPIC;
@@ -157,7 +159,9 @@ impl Checks<'_> {
             .image()
             .topic_by_name(HISTORY_TOPIC)?
             .partition(PartitionId(0))?;
-        ((&offsets.replicas, offsets.leader) != (&history.replicas, history.leader))
+        // A quorum recovery may order the replicas differently, but no election prefers the history's first replica.
+        let places = [offsets, history].map(|state| (BTreeSet::from_iter(&state.replicas), state.leader));
+        (places[0] != places[1])
             .then(|| format!("the offsets are on {offsets:?}, but the group history is on {history:?}"))
     }
 

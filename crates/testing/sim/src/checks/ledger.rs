@@ -18,6 +18,7 @@ use klamm_invariants::{
     OneBatchPerPlace, Order, Placed, Seen, SingleLeaderPerEpoch, Stamp, no_acknowledged_loss, read_consistency,
 };
 use klamm_record::{AbortedTransaction, Batch};
+use klamm_replication::ProducerTable;
 use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch, ProducerEpoch, ProducerId, Timestamp};
 
 use super::compacted::CommittedRecords;
@@ -58,6 +59,8 @@ pub struct Ledger {
     places: OneBatchPerPlace,
     once: NoDuplicate,
     order: Order,
+    /// Replaces `order` for the producers that the leader did not know after a loss.
+    forgotten: BTreeMap<ProducerId, Order>,
     /// The refused sequences that producers skip after an abort.
     pub skipped_sequences: BTreeSet<(ProducerId, ProducerEpoch, i32)>,
     pub acknowledged: u64,
@@ -141,6 +144,14 @@ impl Ledger {
         }
         self.has_lost_mirrored = self.writer == Writer::Mirror;
         Ok(())
+    }
+
+    /// After a loss, a leader may not know a producer whose surviving batches are all compacted or tiered. As in Kafka,
+    /// that producer continues with any sequence.
+    pub fn forget_producers(&mut self, log: &[Batch], known: &ProducerTable) {
+        let producers = log.iter().map(|batch| batch.header().producer_id);
+        let unknown = producers.filter(|&producer| known.get(producer).is_none());
+        self.forgotten = unknown.map(|producer| (producer, Order::after_loss())).collect();
     }
 
     /// A mirror's seal is committed.
@@ -273,13 +284,14 @@ impl Ledger {
             last: header.last_sequence().0,
         };
         self.once.committed(stamp, batch.base_offset())?;
+        let order = self.forgotten.get_mut(&stamp.producer).unwrap_or(&mut self.order);
         if self
             .skipped_sequences
             .contains(&(stamp.producer, stamp.epoch, stamp.first - 1))
         {
-            self.order.skip_refused(stamp.producer, stamp.epoch, stamp.first - 1);
+            order.skip_refused(stamp.producer, stamp.epoch, stamp.first - 1);
         }
-        self.order.committed(stamp, batch.base_offset())
+        order.committed(stamp, batch.base_offset())
     }
 
     /// A producer's batch was acknowledged.

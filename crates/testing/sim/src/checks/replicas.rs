@@ -90,7 +90,7 @@ impl Checks<'_> {
                 .is_some_and(|state| !state.is_complete(node))
     }
 
-    fn was_damaged(&self, node: NodeId, partition: usize) -> bool {
+    pub(super) fn was_damaged(&self, node: NodeId, partition: usize) -> bool {
         let broker = self.brokers.iter().find(|broker| broker.node == node);
         let files = broker.and_then(|broker| broker.files.get(&partition));
         files.is_some_and(|files| files.was_damaged)

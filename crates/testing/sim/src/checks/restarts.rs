@@ -75,6 +75,9 @@ impl Checks<'_> {
         }
         let log = self.ledgers[partition].lineage.log(here.own.last_epoch(), end);
         self.ledgers[partition].restart(epoch, &log, here.own.log_start()..end)?;
+        if self.ledgers[partition].is_compacted() || here.own.replica.tier().is_some() {
+            self.ledgers[partition].forget_producers(&log, here.own.replica.producers());
+        }
         self.transactions.observer.restart(partition, self.plan.setup.mirroring);
         for batch in &log {
             self.watch_transactions(here, batch);

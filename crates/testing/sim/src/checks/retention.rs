@@ -48,6 +48,10 @@ impl Checks<'_> {
 
     /// The size of a replica's segment files. The log's own count is what retention has used.
     fn bytes_on_disk(&self, here: &Here<'_>) -> u64 {
+        // A log cannot know that a fault has shortened one of its files.
+        if self.was_damaged(self.brokers[here.broker].node, here.partition) {
+            return here.own.log.size_bytes();
+        }
         let (disk, directory) = (
             &self.brokers[here.broker].drives[here.own.drive].disk,
             &here.own.data.path.join(&*here.own.named.name),

@@ -33,6 +33,8 @@ const NO_ACK: LeaderEpoch = LeaderEpoch(i32::MAX);
 /// A batch that is not yet acknowledged.
 #[derive(Debug)]
 pub struct Flight {
+    /// The latest attempt has reached a broker that did not know the topic yet.
+    was_unknown: bool,
     batch: Batch,
     attempt: u64,
     /// The number of the batch. None is sent more than `depth` after the oldest unacknowledged one, since brokers
@@ -114,8 +116,7 @@ impl Producer {
         }
     }
 
-    /// An idempotent producer with `acks=all`, for a partition that is not compacted. It has one batch in flight: a
-    /// broker that does not know a new topic yet cannot remember that it refused a first batch.
+    /// An idempotent producer with `acks=all`, for a partition that is not compacted. It has one batch in flight.
     pub fn safest(partition: usize, setup: &Setup, rng: &mut Rng) -> Producer {
         Producer {
             partition,
@@ -124,6 +125,19 @@ impl Producer {
             depth: 1,
             ..Producer::draw(0, setup, rng)
         }
+    }
+
+    pub fn note_unknown_topic(&mut self, attempt: u64) {
+        for flight in &mut self.flights {
+            flight.was_unknown |= flight.attempt == attempt;
+        }
+    }
+
+    /// A real broker's connection refuses the batches that would overtake one whose topic was unknown.
+    pub fn follows_unknown_topic(&self, attempt: u64) -> bool {
+        let precedes = |flight: &Flight| flight.was_unknown && flight.attempt < attempt;
+        let is_current = self.flights.iter().any(|flight| flight.attempt == attempt);
+        self.idempotent.is_some() && is_current && self.flights.iter().any(precedes)
     }
 
     /// The oldest unacknowledged batch of an idempotent producer.
@@ -294,6 +308,7 @@ impl World {
             return;
         };
         producer.flights.push_back(Flight {
+            was_unknown: false,
             batch,
             attempt: 0,
             number: producer.batches,
@@ -327,7 +342,7 @@ impl World {
         let Some(flight) = producer.flights.get_mut(position) else {
             return;
         };
-        flight.attempt = attempt;
+        (flight.attempt, flight.was_unknown) = (attempt, false);
         let asked = ProduceAsked {
             client,
             attempt,
