@@ -55,6 +55,7 @@ use klamm_registry::Registry;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
+pub use liveness::silent_voters;
 pub use pages::{PAGE_POLICY, SCRIPT_PATH, page, script};
 use refusal::Refusal;
 use streams::Streams;

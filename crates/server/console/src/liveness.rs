@@ -48,7 +48,7 @@ pub async fn liveness(client: &Client) -> Result<Value, Refusal> {
 
 /// The voters that the leader has not heard from. `None` if the description is not the leader's own: a follower keeps
 /// naming a dead leader until a new one is elected.
-fn silent_voters(quorum: &QuorumDescription) -> Option<Vec<i32>> {
+pub fn silent_voters(quorum: &QuorumDescription) -> Option<Vec<i32>> {
     let leader = quorum.voters.iter().find(|voter| Some(voter.node) == quorum.leader)?;
     let now = leader.last_fetch.0;
     let silent = quorum
