@@ -231,7 +231,9 @@ def test_the_proof_of_a_release_resumes_and_records_failures_and_skips(gate):
     assert prove() == (1, [])
     gate.write("klamm", f"{klamm}# another build")
     assert prove() == (1, [])
-    assert prove("--new", "scripted") == (1, ["scripted"])
+    assert prove("--seed=7000000") == (2, [])
+    assert prove("--new", "--seed=7000000", "scripted") == (1, ["scripted"])
+    assert "TEST_SEED=7000000" in gate.output
     # Other runs start while a step is running.
     other_runs = ("./klamm scripted first", "./klamm --new first", "bin/cargo long")
     gate.write("body", "".join(f"scripts/proofs/release {arguments} || true\n" for arguments in other_runs))
