@@ -136,6 +136,19 @@ def test_a_running_cluster_rebuilds_its_manifests_and_markers(node, bucket):
     assert check(node, bucket) == 0
 
 
+def test_a_quorum_recovery_rebuilds_a_missing_manifest(node, bucket, tmp_path):
+    create(node, "orders")
+    save_metadata(node, tmp_path / "metadata")
+    write(node, "orders", range(3000))
+    wait_until_uploaded(node, "orders")
+    wait_until_tiered(node, "orders")
+    for path in bucket.glob("*/*/0/*.manifest"):
+        path.unlink(missing_ok=True)
+    recover_quorum(node, tmp_path / "metadata")
+    write(node, "orders", range(3000, 3100))
+    assert read(node, "orders") == list(range(3100))
+
+
 def test_a_restore_salvages_the_batches_around_damage_and_keeps_aborts(node, start, bucket):
     create(node, "orders", settings={})
     for numbers, end in (range(600), "commit"), (range(600, 1200), "abort"), (range(1200, 1800), "commit"):

@@ -99,6 +99,24 @@ pub fn newest_manifest<'a>(keys: impl IntoIterator<Item = &'a str>) -> Option<&'
     keys.into_iter().filter_map(rank).max().map(|(_, _, key)| key)
 }
 
+/// The manifest to adopt among the keys of one folder. A writer stores a manifest before any records, so a folder that
+/// has only records has lost its manifest. The result is then a new key, under which that manifest is rebuilt.
+///
+/// Records that all lie above `local_start` are ignored: an interrupted purge leaves such a rest, and adopting that
+/// rest would delete the local records below it.
+pub fn adoptable_manifest<'a>(keys: impl Iterator<Item = &'a str> + Clone, local_start: Offset) -> Option<Arc<str>> {
+    if let Some(key) = newest_manifest(keys.clone()) {
+        return Some(key.into());
+    }
+    let objects = keys.filter_map(|key| match KeyName::parse(key)? {
+        KeyName::Data { epoch, base, .. } => Some((epoch, base, key)),
+        _ => None,
+    });
+    objects.clone().find(|&(_, base, _)| base <= local_start)?;
+    let (epoch, _, key) = objects.max()?;
+    Some(PartitionPrefix::of(key)?.key(KeyName::Manifest { epoch, sequence: 0 }, 0))
+}
+
 /// Whether a key from a bucket's contents stays inside that bucket's prefix.
 pub(super) fn is_valid(key: &str) -> bool {
     let is_plain = |part: &str| !matches!(part, "" | "." | "..") && !part.contains(char::is_control);

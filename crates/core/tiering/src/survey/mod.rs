@@ -80,7 +80,8 @@ pub async fn check_manifest(store: &dyn Objects, key: &str, log_start: Offset) -
         .map(drop)
 }
 
-/// The manifest that a partition adopts after a quorum recovery: the newest one in the first generation that has any.
+/// The manifest that a partition adopts after a quorum recovery: the newest one in the first generation that has any,
+/// or has lost one.
 pub async fn adoptable(
     store: &dyn Objects,
     order: &[Uuid],
@@ -93,8 +94,9 @@ pub async fn adoptable(
             None,
         )
         .await?;
-        if let Some(key) = crate::keys::newest_manifest(listed.iter().map(|object| object.key.as_str())) {
-            return Ok(Some(key.into()));
+        let keys = listed.iter().map(|object| object.key.as_str());
+        if let Some(key) = crate::keys::adoptable_manifest(keys, Offset(i64::MAX)) {
+            return Ok(Some(key));
         }
     }
     Ok(None)

@@ -12,7 +12,7 @@ use klamm_types::{LeaderEpoch, Offset, Uuid};
 use super::Writer;
 use super::event::{StoreError, StoreReply, StoreRequest};
 use super::lane::{self, Lane};
-use crate::format::keys::newest_manifest;
+use crate::format::keys::{adoptable_manifest, newest_manifest};
 use crate::format::{Address, KeyName, Manifest, Page, PageEntry, PartitionPrefix};
 
 #[derive(Debug)]
@@ -163,7 +163,15 @@ impl Writer {
         };
         match result.map(lane::keys) {
             Ok(keys) => {
-                adoption.found = newest_manifest(keys.iter().map(String::as_str)).map(Arc::from);
+                let (keys, local_start) = (
+                    keys.iter().map(String::as_str),
+                    self.log.as_ref().map(|log| log.local_start),
+                );
+                if local_start.is_none() && keys.len() > 0 && newest_manifest(keys.clone()).is_none() {
+                    let problem = "the manifest is missing, and the leader's log is not available";
+                    return self.loader.lane.fail(self.now.moment, problem);
+                }
+                adoption.found = adoptable_manifest(keys, local_start.unwrap_or_default());
                 if adoption.found.is_none() {
                     adoption.generations.pop_front();
                 }

@@ -324,6 +324,23 @@ fn after_a_quorum_recovery_the_leader_adopts_the_newest_manifest() {
 }
 
 #[test]
+fn an_adoption_asks_for_a_missing_manifest_unless_only_the_rest_of_a_purge_exists() {
+    for (local_start, is_lost) in [(90, true), (0, false)] {
+        let (mut world, mut leader) = tiered(100);
+        world.log_start = Offset(45);
+        world.run(&mut leader, SETTLE);
+        world.store.retain(|key, _| !key.ends_with(".manifest"));
+        world.policy.ancestors = [world.generation].into();
+        (world.generation, world.awaits_adoption) = (Uuid([3; 16]), true);
+        (world.pointer, world.log_start, world.local_start) = (Pointer::default(), Offset(0), Offset(local_start));
+        let mut leader = world.elect();
+        world.run(&mut leader, 5);
+        assert_eq!((leader.writer.take_doubt(), world.awaits_adoption), (is_lost, is_lost));
+        assert!(is_lost || world.tier() == (0..100));
+    }
+}
+
+#[test]
 fn a_hole_or_a_lost_manifest_stops_uploads_until_an_operator_deletes_the_records() {
     let (mut world, mut leader) = tiered(20);
     world.append(30);
