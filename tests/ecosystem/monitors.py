@@ -8,6 +8,7 @@ import sys
 import time
 from contextlib import suppress
 from pathlib import Path
+from unittest import SkipTest
 
 from confluent_kafka import Consumer, TopicPartition
 from harness import WITHOUT_PROXY, Cluster, free_ports, until
@@ -41,7 +42,10 @@ def installed(program: str, folder: Path) -> str:
     if found := shutil.which(program):
         return found
     environment = {**os.environ, "GOBIN": str(folder)}
-    subprocess.run(["go", "install", f"{PACKAGES[program]}@latest"], check=True, env=environment)
+    module = f"{PACKAGES[program]}@latest"
+    if subprocess.run(["go", "list", "-m", module], check=False, stdout=subprocess.DEVNULL).returncode:
+        raise SkipTest(f"{program} cannot be downloaded")
+    subprocess.run(["go", "install", module], check=True, env=environment)
     return str(folder / program)
 
 
@@ -52,6 +56,7 @@ def page(port: int, path: str) -> str:
 
 
 def check(klamm: str, folder: Path) -> str:
+    programs = {name: installed(name, folder) for name in PACKAGES}
     kminion_port, burrow_port = free_ports(2)
     with Cluster(klamm, offsets_topic_num_partitions=3) as cluster:
         for topic in ("kept", "gone"):
@@ -65,10 +70,10 @@ def check(klamm: str, folder: Path) -> str:
 
         settings = [f"KAFKA_BROKERS={cluster.bootstrap}", "MINION_CONSUMERGROUPS_SCRAPEMODE=offsetsTopic"]
         settings += ["EXPORTER_HOST=127.0.0.1", f"EXPORTER_PORT={kminion_port}"]
-        kminion = cluster.spawn("env", *settings, installed("kminion", folder))
+        kminion = cluster.spawn("env", *settings, programs["kminion"])
         servers = json.dumps(cluster.bootstrap.split(","))
         (cluster.folder / "burrow.toml").write_text(BURROW.format(port=burrow_port, servers=servers))
-        burrow = cluster.spawn(installed("Burrow", folder), "--config-dir", str(cluster.folder))
+        burrow = cluster.spawn(programs["Burrow"], "--config-dir", str(cluster.folder))
 
         lag = 'kminion_kafka_consumer_group_topic_lag{group_id="readers",topic_name="%s"} 2'
         until("kminion shows the lag", lambda: lag % "gone" in page(kminion_port, "/metrics"))

@@ -6,6 +6,7 @@ import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
+from unittest import SkipTest
 
 import connect
 import mirror
@@ -97,6 +98,10 @@ def main() -> None:
         folder, began = Path(tempfile.mkdtemp(prefix=f"klamm-{name}-")), time.monotonic()
         try:
             result = f"passed: {check(klamm, folder)}"
+            subprocess.run(["rm", "-r", folder], check=True)
+        except SkipTest as reason:
+            print(f"{name}: skipped, {reason}", file=sys.stderr)
+            result = "not run"
             subprocess.run(["rm", "-r", folder], check=True)
         except Exception as error:
             failed, result = True, f"**failed**: {error}; the logs are in {folder}"
