@@ -18,7 +18,7 @@ use crate::peers::{Peers, Promises};
 use crate::plans::Plans;
 use crate::quorum::claim::Outdated;
 use crate::quorum::progress::Progress;
-use crate::raft::{Feed, LeaderId, Member, Membership, Raft, RaftId, Types, Vote};
+use crate::raft::{Feed, LeaderId, LogId, Member, Membership, Raft, RaftId, Types, Vote};
 use crate::remote::voter_list::{self, Addresses};
 use crate::shell::Input;
 use crate::store::identity::Ages;
@@ -52,6 +52,8 @@ pub struct Node {
     pub ages: Arc<tokio::sync::Mutex<Ages>>,
     /// The votes and log positions that the other controllers' stores have acknowledged to this process.
     pub promises: Promises,
+    /// The last entry that another member has reported as committed.
+    pub committed_by_peers: Mutex<Option<LogId>>,
     /// Held while Raft is started, which several calls may attempt at once.
     pub starting: tokio::sync::Mutex<()>,
     pub plans: Plans,
@@ -112,6 +114,7 @@ impl Node {
             was_outdated: watch::Sender::new(None),
             ages: Arc::new(tokio::sync::Mutex::new(ages)),
             promises: Promises::default(),
+            committed_by_peers: Mutex::default(),
             starting: tokio::sync::Mutex::default(),
             plans: Plans::default(),
             numbers: AtomicU64::new(1),

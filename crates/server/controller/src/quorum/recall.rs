@@ -5,7 +5,8 @@
 //! is set aside, and the node joins with a fresh one. The comparison itself is in `claim`.
 //!
 //! A store's age rises every 10 s, so a younger copy is detected only by running peers that remember its
-//! acknowledgements. openraft's `allow_log_reversion` would not help, because the old copy could still vote.
+//! acknowledgements. openraft's `allow_log_reversion` would not help, because the old copy could still vote. An
+//! undetected copy could elect a voter that has missed committed entries, so the answers also name the last such entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,7 +22,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::claim::{Claim, Outdated, Recalled, suffices};
 use crate::node::{Node, Running};
 use crate::peers::client;
-use crate::raft::{Membership, RaftId, StateMachine, snapshot};
+use crate::raft::convert::log_id_from_wire;
+use crate::raft::{LogId, Membership, RaftId, StateMachine, snapshot};
 use crate::store::identity::StoreAge;
 use crate::store::{self, Owner, StoreError};
 use crate::system::blocking;
@@ -68,6 +70,7 @@ pub async fn confirm(node: &Arc<Node>, raft_id: RaftId) -> Result<Standing, Reca
     let mut rounds = 0;
     while !*node.stopping.borrow() {
         let answers = ask(node, &addresses, claim.age, Some(&claim)).await;
+        note_committed(node, &membership, &answers);
         if let Some(outdated) = refuted(&answers, &claim) {
             tracing::warn!(
                 reason = %outdated,
@@ -135,6 +138,7 @@ async fn tell(node: &Node, running: &Running, age: StoreAge) -> Result<bool, Out
     };
     let addresses = addresses(node, running.raft_id, &membership);
     let answers = ask(node, &addresses, age, None).await;
+    note_committed(node, &membership, &answers);
     // From now on the votes and entries in Raft only grow, so only the age can reveal an old copy.
     let known = answers.iter().map(|answer| Recalled {
         promised: None,
@@ -221,7 +225,9 @@ fn addresses(node: &Node, raft_id: RaftId, membership: &Membership) -> BTreeMap<
 struct Answer {
     /// The Raft id of the node that answered, or 0 if it is in no quorum.
     raft_id: RaftId,
+    store_id: Option<Uuid>,
     recalled: Recalled,
+    committed: Option<LogId>,
 }
 
 /// Each answer is checked against `claim` at once, so that a silent controller does not delay the node's broker.
@@ -250,10 +256,23 @@ async fn ask(node: &Node, addresses: &BTreeMap<NodeId, String>, age: StoreAge, c
         }
         (reply.node_id == id.0).then_some(Answer {
             raft_id: reply.raft_id,
+            store_id: Uuid::from_slice(&reply.store_id),
             recalled,
+            committed: reply.committed.as_ref().map(log_id_from_wire),
         })
     });
     join_all(asked).await.into_iter().flatten().collect()
+}
+
+/// Only members count: after a quorum recovery, the store of a former member has another history.
+fn note_committed(node: &Node, membership: &Membership, answers: &[Answer]) {
+    let is_member = |answer: &&Answer| {
+        let member = membership.get_node(&answer.raft_id);
+        member.is_some_and(|member| Some(member.store_id) == answer.store_id)
+    };
+    let reported = answers.iter().filter(is_member).filter_map(|answer| answer.committed);
+    let mut known = node.committed_by_peers.lock();
+    *known = reported.max().max(*known);
 }
 
 fn refuted(answers: &[Answer], claim: &Claim) -> Option<Outdated> {

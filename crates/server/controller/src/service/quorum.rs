@@ -30,7 +30,7 @@ use crate::quorum::voters::{self, VoterAction, VoterChange, VotersError};
 use crate::quorum::{describe, election, recall};
 use crate::raft::convert::{self, Malformed, log_id_to_wire, vote_from_wire, vote_to_wire};
 use crate::raft::snapshot::{SNAPSHOT_BYTES_MAX, State};
-use crate::raft::{Raft, Snapshot};
+use crate::raft::{LogId, Raft, Snapshot};
 use crate::system::blocking;
 
 pub struct QuorumService {
@@ -73,6 +73,16 @@ impl QuorumService {
         let call = running.begin_call();
         let call = call.ok_or_else(|| Status::unavailable("this controller is stopping"))?;
         Ok((running.raft, call))
+    }
+
+    /// A candidate that lacks a committed entry can win only with the vote of an undetected old copy.
+    fn check_candidate(&self, last: Option<LogId>) -> Result<(), Status> {
+        let own = self.node.log().and_then(|log| log.ends().1);
+        // Raft refuses a log that is shorter than this node's, and its answer tells the candidate of a later term.
+        if own <= last && last < *self.node.committed_by_peers.lock() {
+            return Err(Status::failed_precondition("the candidate lacks committed entries"));
+        }
+        Ok(())
     }
 
     async fn receive_snapshot(
@@ -147,6 +157,7 @@ impl Quorum for QuorumService {
         let (raft, _call) = self.raft(caller, request.envelope.as_ref())?;
         let own = raft.server_metrics().borrow_watched().vote;
         let request = convert::vote_request_from_wire(request, own).map_err(malformed)?;
+        self.check_candidate(request.last_log_id)?;
         let reply = raft.vote(request).await.map_err(fatal)?;
         Ok(Response::new(convert::vote_reply_to_wire(&reply)))
     }
@@ -156,6 +167,7 @@ impl Quorum for QuorumService {
         let (raft, _call) = self.raft(caller, request.envelope.as_ref())?;
         let own = raft.server_metrics().borrow_watched().vote;
         let request = convert::vote_request_from_wire(request, own).map_err(malformed)?;
+        self.check_candidate(request.last_log_id)?;
         let reply = raft.pre_vote(request).await.map_err(fatal)?;
         Ok(Response::new(convert::vote_reply_to_wire(&reply)))
     }
@@ -251,6 +263,7 @@ pub async fn hello(node: &Node, request: &wire::HelloRequest) -> Result<wire::He
     let recalled = recall::remember(node, request).await;
     let recalled = recalled.map_err(|error| Status::unavailable(format!("recording the store's age: {error}")))?;
     let lost = node.has_lost_its_store();
+    let committed = node.log().and_then(|log| log.committed());
     let stored = node.stored();
     Ok(wire::HelloReply {
         node_id: stored.node_id.0,
@@ -262,6 +275,7 @@ pub async fn hello(node: &Node, request: &wire::HelloRequest) -> Result<wire::He
         lost,
         known: recalled.known.map(|known| known.to_wire()),
         promised: recalled.promised.map(|promise| promise.to_wire()),
+        committed: committed.as_ref().map(log_id_to_wire),
     })
 }
 

@@ -94,6 +94,10 @@ impl LogStore {
         (view.vote, view.last)
     }
 
+    pub fn committed(&self) -> Option<LogId> {
+        self.view.lock().committed
+    }
+
     async fn change(&self, change: Change) -> io::Result<()> {
         self.changes
             .send(change)
@@ -248,7 +252,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(self.view.lock().committed)
+        Ok(self.committed())
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> Result<(), io::Error>

@@ -133,6 +133,34 @@ fn an_old_copy_is_no_majority_with_a_voter_that_lacks_the_entry() {
     joins_again(&mut cluster, id, old, index);
 }
 
+/// As above, but the copy is too young to be detected, and the holder of the entry restarts with the others.
+#[test]
+fn an_undetected_copy_elects_no_voter_that_lacks_a_committed_entry() {
+    let (mut cluster, id, kept) = with_copy_of_follower();
+    let (holder, behind) = (NodeId(1), NodeId(2));
+    let mut identity = Identity::read(kept.path()).unwrap().unwrap();
+    identity.age += 1_000;
+    identity.write(kept.path()).unwrap();
+    started(&mut cluster, id);
+    let start = cluster.write(9);
+    cluster.wait_for_applied(id, start);
+    cluster.wait_for_applied(behind, start);
+    cluster.kill(behind);
+    cluster.write(10);
+    // The sync of this entry also stores that the first one is committed.
+    let index = cluster.write(11);
+    cluster.wait_for_applied(holder, index);
+    cluster.kill(id);
+    cluster.kill(holder);
+    cluster.restore(id, kept);
+    cluster.start_all();
+    cluster.running(id);
+    let candidate = cluster.running(behind);
+    cluster.on(behind, candidate.raft.trigger().elect(false)).unwrap();
+    let leader = cluster.wait_for_leader();
+    assert!(cluster.controller(leader).image().broker(NodeId(10)).is_some());
+}
+
 /// The copy looks like a fresh store and asks to join. The quorum knows its store id, and gives it the Raft id that the
 /// store was given later.
 #[test]

@@ -223,13 +223,13 @@ impl Cluster {
         kept
     }
 
-    /// Replaces the dead node's disk by the old copy.
     /// Starts a controller with a copy of its store.
     pub fn start_from(&mut self, id: NodeId, kept: TempDir) {
         self.restore(id, kept);
         self.start(id, None);
     }
 
+    /// Replaces the dead node's disk by the old copy.
     pub fn restore(&mut self, id: NodeId, kept: TempDir) {
         self.nodes.get_mut(&id).unwrap().folder = kept;
     }
