@@ -264,11 +264,12 @@ async fn ask(node: &Node, addresses: &BTreeMap<NodeId, String>, age: StoreAge, c
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Only members count: after a quorum recovery, the store of a former member has another history.
+/// Only members count: after a quorum recovery, the store of a former member has another history. A store
+/// without entries knows no members yet, so it accepts every answer.
 fn note_committed(node: &Node, membership: &Membership, answers: &[Answer]) {
-    let is_member = |answer: &&Answer| {
-        let member = membership.get_node(&answer.raft_id);
-        member.is_some_and(|member| Some(member.store_id) == answer.store_id)
+    let is_member = |answer: &&Answer| match membership.get_node(&answer.raft_id) {
+        Some(member) => Some(member.store_id) == answer.store_id,
+        None => membership.nodes().next().is_none(),
     };
     let reported = answers.iter().filter(is_member).filter_map(|answer| answer.committed);
     let mut known = node.committed_by_peers.lock();
