@@ -29,10 +29,12 @@ fn verify(cluster: &Dev, topics: &str) -> (i32, [u64; 3]) {
 /// Writes an aborted, a committed and an open transaction of one record each, which take five offsets.
 async fn write_transactions(source: &Dev) {
     let client = Client::connect(ClientConfig::new(&source.bootstrap)).await.unwrap();
-    let mut producer = client
-        .transactional_producer(TransactionalProducerConfig::new("writer"))
-        .await
-        .unwrap();
+    let config = TransactionalProducerConfig {
+        // The last transaction must stay open until the test ends, even on an overloaded machine.
+        transaction_timeout: Duration::from_secs(900),
+        ..TransactionalProducerConfig::new("writer")
+    };
+    let mut producer = client.transactional_producer(config).await.unwrap();
     for outcome in ["aborted", "committed", "open"] {
         let transaction = producer.begin().await.unwrap();
         let record = ProducerRecord::to("orders").partition(0).value(outcome);
