@@ -259,6 +259,8 @@ impl Core {
             reason,
         });
         self.classic.joined = topics;
+        // The join has its own connection. If it overtakes a heartbeat, the new generation refuses that heartbeat.
+        self.classic.heartbeat = None;
         let asked = Some(self.send(now, self.coordinator.node(), call));
         self.classic.state = State::Joining { asked };
     }

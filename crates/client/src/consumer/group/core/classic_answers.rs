@@ -82,7 +82,6 @@ impl Core {
         self.classic.generation = answer.generation;
         self.classic.protocol = protocol;
         self.classic.rejoin = None;
-        self.classic.heartbeat = None;
         self.classic.heartbeat_at = now + self.config.group.heartbeat_interval;
         tracing::debug!(generation = answer.generation, leads, "joined the group");
         if !leads {

@@ -134,6 +134,7 @@ fn a_rebalance_takes_only_what_moves_from_a_cooperative_member() {
     bench.answer("join", by("cooperative-sticky", joined(ErrorCode::None, 2, "n")));
     bench.answer("sync", synced(ErrorCode::None, &[("t", 1)]));
     assert_eq!(bench.turn().0, "revoke t-0");
+    bench.later(HEARTBEAT);
     let (assigned, next) = bench.turn();
     let join = "join m@-1 [cooperative-sticky] t owns t-1".to_owned();
     assert_eq!(
@@ -141,6 +142,8 @@ fn a_rebalance_takes_only_what_moves_from_a_cooperative_member() {
         ("assign", vec![join]),
         "another round, so that others get t-0"
     );
+    bench.answer("heartbeat", Response::Heartbeat(ErrorCode::IllegalGeneration));
+    assert_eq!(bench.core.turn(), None, "the join has overtaken the heartbeat");
 }
 
 #[test]
