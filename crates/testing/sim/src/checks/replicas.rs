@@ -182,6 +182,7 @@ impl Checks<'_> {
                     let what = format!("nothing to read at {} below {bound}", here.own.checked);
                     self.hold(Err(core_orderings(what)));
                 }
+                Err(_) if self.is_start_inside_batch(here, bound) => break,
                 Err(problem) => {
                     let what = format!("reading at {} below {bound}: {problem}", here.own.checked);
                     self.hold(Err(core_orderings(what)));
@@ -192,6 +193,16 @@ impl Checks<'_> {
         if grew && matches!(role, Role::Leader { .. }) {
             self.check_commit(here);
         }
+    }
+
+    /// A high watermark lies inside a batch if the leader's log starts there. A follower's log start moves a step later.
+    fn is_start_inside_batch(&self, here: &Here<'_>, high_watermark: Offset) -> bool {
+        let own = &*here.own;
+        let read = || read_batches(&own.log, own.checked, 1, own.log.log_end_offset());
+        let intact = self.brokers[here.broker].without_faults(read).unwrap_or_default();
+        matches!(own.replica.role(), Role::Follower { .. })
+            && high_watermark <= self.ledgers[here.partition].front.deletable()
+            && intact.first().is_some_and(|batch| batch.next_offset() > high_watermark)
     }
 
     /// Where a flipped bit hides the batches, their originals stand in. The product's own reads must find the damage.
