@@ -92,11 +92,18 @@ pub fn generation_of(key: &str) -> Option<Uuid> {
 
 /// The manifest with the highest epoch, and then the highest sequence, among the keys of one partition.
 pub fn newest_manifest<'a>(keys: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    manifests(keys).pop()
+}
+
+/// The manifests among the keys of one partition, oldest first.
+pub(crate) fn manifests<'a>(keys: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
     let rank = |key: &'a str| match KeyName::parse(key)? {
         KeyName::Manifest { epoch, sequence } => Some((epoch, sequence, key)),
         _ => None,
     };
-    keys.into_iter().filter_map(rank).max().map(|(_, _, key)| key)
+    let mut ranked: Vec<_> = keys.into_iter().filter_map(rank).collect();
+    ranked.sort_unstable();
+    ranked.into_iter().map(|(_, _, key)| key).collect()
 }
 
 /// The manifest to adopt among the keys of one folder. A writer stores a manifest before any records, so a folder that

@@ -81,11 +81,12 @@ pub async fn check_manifest(store: &dyn Objects, key: &str, log_start: Offset) -
 }
 
 /// The manifest that a partition adopts after a quorum recovery: the newest one in the first generation that has any,
-/// or has lost one.
+/// or [has lost one](crate::keys::adoptable_manifest).
 pub async fn adoptable(
     store: &dyn Objects,
     order: &[Uuid],
     partition: TopicPartition,
+    local_start: Offset,
 ) -> Result<Option<Arc<str>>, StoreError> {
     for &generation in order {
         let listed = list(
@@ -95,7 +96,7 @@ pub async fn adoptable(
         )
         .await?;
         let keys = listed.iter().map(|object| object.key.as_str());
-        if let Some(key) = crate::keys::adoptable_manifest(keys, Offset(i64::MAX)) {
+        if let Some(key) = crate::keys::adoptable_manifest(keys, local_start) {
             return Ok(Some(key));
         }
     }

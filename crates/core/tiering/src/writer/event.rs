@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_types::{LeaderEpoch, Moment, Offset, Timestamp, Uuid};
+use klamm_types::{EpochStarts, LeaderEpoch, Moment, Offset, Timestamp, Uuid};
 
 use crate::format::{
     Address, BLOCK_BYTES, BuiltObject, FormatError, OBJECT_BYTES_MAX, ObjectEntry, PAGE_ENTRIES, PartitionPrefix,
@@ -113,6 +113,8 @@ pub struct LogView {
     pub tiered_end: Offset,
     /// What each segment holds above that offset.
     pub segments: Vec<Span>,
+    /// The leader epochs that have records. May be empty unless the partition awaits an adoption.
+    pub epochs: EpochStarts,
 }
 
 /// A segment, an object or a page, as far as retention needs to know it.

@@ -2,6 +2,9 @@
 //!
 //! After a quorum recovery the pointer may be stale, and its manifest gone. The leader then *adopts* the newest manifest
 //! of the earlier generations. That manifest may never have been committed, but it lists only committed records.
+//!
+//! An unclean election can give up such records, and its leader writes new ones at the same offsets. If that leader has
+//! stored no manifest, the newest manifest is *abandoned*, and the leader adopts the newest one that is not.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,9 +13,9 @@ use std::time::Duration;
 use klamm_types::{LeaderEpoch, Offset, Uuid};
 
 use super::Writer;
-use super::event::{StoreError, StoreReply, StoreRequest};
+use super::event::{LogView, StoreError, StoreReply, StoreRequest};
 use super::lane::{self, Lane};
-use crate::format::keys::{adoptable_manifest, newest_manifest};
+use crate::format::keys::{adoptable_manifest, manifests};
 use crate::format::{Address, KeyName, Manifest, Page, PageEntry, PartitionPrefix};
 
 #[derive(Debug)]
@@ -26,11 +29,34 @@ pub(super) struct Loader {
     pages: BTreeMap<Arc<str>, Option<Page>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Adoption {
     /// The generations that have not been searched yet.
     generations: VecDeque<Uuid>,
     found: Option<Arc<str>>,
+    /// The manifests to try if `found` is abandoned: the older ones, and then the newest again. That last resort makes
+    /// the replicas set the conflicting records aside, whereas an empty tier would delete all tiered records.
+    fallbacks: VecDeque<Arc<str>>,
+    /// The list of the inherited objects is lost. Committing the stale pointer makes the next writer report that loss.
+    keeps_pointer: bool,
+}
+
+impl Adoption {
+    /// Returns false if no manifest is left to try.
+    fn fall_back(&mut self) -> bool {
+        self.fallbacks.pop_front().map(|key| self.found = Some(key)).is_some()
+    }
+
+    fn has_fallen_back(&self) -> bool {
+        self.fallbacks.back() != self.found.as_ref()
+    }
+}
+
+/// Whether a leader after the manifest's writer has written below the manifest's end. A leader never writes below a
+/// committed tiered end.
+fn is_abandoned(key: &str, manifest: &Manifest, log: &LogView) -> bool {
+    let written_in = KeyName::parse(key).map(KeyName::epoch).max(manifest.epochs.latest());
+    Some(log.epochs.before(manifest.end)) > written_in
 }
 
 impl Loader {
@@ -39,7 +65,7 @@ impl Loader {
             lane: Lane::new(pause),
             adoption: (!adopt_from.is_empty()).then(|| Adoption {
                 generations: adopt_from.into(),
-                found: None,
+                ..Adoption::default()
             }),
             page_lane: Lane::new(pause),
             loading_page: None,
@@ -49,6 +75,10 @@ impl Loader {
 
     pub fn is_adopting(&self) -> bool {
         self.adoption.is_some()
+    }
+
+    pub fn keeps_pointer(&self) -> bool {
+        self.adoption.as_ref().is_some_and(|adoption| adoption.keeps_pointer)
     }
 
     /// The leader epoch that has written the adopted manifest. `None` unless this is an adoption.
@@ -71,6 +101,7 @@ impl Writer {
     pub(super) fn load(&mut self) {
         match self.manifest.clone() {
             Some(manifest) => self.load_pages(&manifest),
+            None if self.loader.keeps_pointer() || self.adoption_lacks_log() => {}
             None if self.loader.lane.is_free(self.now.moment) => self.load_manifest(),
             None => {}
         }
@@ -79,6 +110,10 @@ impl Writer {
     /// The first page that ends above `offset`, if there is one and it is loaded.
     pub(super) fn first_page(&self, manifest: &Manifest, offset: Offset) -> Option<&Page> {
         self.loader.page(manifest.listing.pages_from(offset).first()?)?
+    }
+
+    fn adoption_lacks_log(&self) -> bool {
+        self.loader.is_adopting() && self.log.is_none()
     }
 
     fn manifest_key(&self) -> Option<Arc<str>> {
@@ -116,22 +151,50 @@ impl Writer {
         let mut manifest = Manifest::empty(self.prefix.partition, self.policy.topic.clone(), self.pointer.log_start);
         // Restore points may still need the expired objects of a lost manifest.
         manifest.replaced_at = self.pointer.manifest.is_some().then(|| self.retired_now());
-        self.manifest = Some(Arc::new(manifest));
+        self.build_on(manifest);
+    }
+
+    fn build_on(&mut self, manifest: Manifest) {
+        let lacks_inherited =
+            self.pointer.inherited_bytes > 0 && manifest.end.max(self.pointer.log_start) < self.pointer.end;
+        match &mut self.loader.adoption {
+            Some(adoption) if lacks_inherited => adoption.keeps_pointer = true,
+            _ => self.manifest = Some(Arc::new(manifest)),
+        }
         self.loader.lane.succeed();
     }
 
+    /// Whether an adoption goes on to another manifest.
+    fn passes_over(&mut self, key: &str, loaded: &Result<Manifest, StoreError>) -> bool {
+        let (Some(adoption), Some(log)) = (&mut self.loader.adoption, &self.log) else {
+            return false;
+        };
+        let is_unfit = match loaded {
+            Ok(manifest) => is_abandoned(key, manifest, log),
+            // Only the newest manifest is rebuilt.
+            Err(error) => matches!(error, StoreError::Lost(_)) && adoption.has_fallen_back(),
+        };
+        is_unfit && adoption.fall_back()
+    }
+
     pub(super) fn on_loaded(&mut self, result: Result<StoreReply, StoreError>) {
+        if self.adoption_lacks_log() {
+            return;
+        }
         let Some(key) = self.manifest_key() else {
             return self.on_generation_listed(result);
         };
-        match lane::decode(&key, result, Manifest::decode) {
+        let loaded = lane::decode(&key, result, Manifest::decode);
+        if self.passes_over(&key, &loaded) {
+            return;
+        }
+        match loaded {
             Ok(mut manifest) if self.is_expected(&manifest) => {
                 // The recovered metadata do not know this generation, so its objects count as inherited.
                 if !self.is_own(&Address::own(key)) {
                     manifest.inherited_bytes = manifest.bytes.max(1);
                 }
-                self.manifest = Some(Arc::new(manifest));
-                self.loader.lane.succeed();
+                self.build_on(manifest);
             }
             Ok(_) => {
                 let problem = format!("the manifest {key} does not match the partition's pointer");
@@ -158,20 +221,16 @@ impl Writer {
     }
 
     fn on_generation_listed(&mut self, result: Result<StoreReply, StoreError>) {
+        let local_start = self.local_start();
         let Some(adoption) = &mut self.loader.adoption else {
             return;
         };
         match result.map(lane::keys) {
             Ok(keys) => {
-                let (keys, local_start) = (
-                    keys.iter().map(String::as_str),
-                    self.log.as_ref().map(|log| log.local_start),
-                );
-                if local_start.is_none() && keys.len() > 0 && newest_manifest(keys.clone()).is_none() {
-                    let problem = "the manifest is missing, and the leader's log is not available";
-                    return self.loader.lane.fail(self.now.moment, problem);
-                }
-                adoption.found = adoptable_manifest(keys, local_start.unwrap_or_default());
+                let keys = keys.iter().map(String::as_str);
+                adoption.found = adoptable_manifest(keys.clone(), local_start);
+                let older = manifests(keys).into_iter().rev().skip(1).map(Arc::from);
+                adoption.fallbacks = older.chain(adoption.found.clone()).collect();
                 if adoption.found.is_none() {
                     adoption.generations.pop_front();
                 }

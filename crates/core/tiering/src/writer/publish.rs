@@ -161,7 +161,9 @@ impl Writer {
         let stored = self.publisher.draft.as_ref().filter(|draft| draft.unstored.is_empty());
         let (mut pointer, manifest) = match stored {
             Some(draft) => (draft.manifest.pointer(Arc::clone(&draft.key)), Some(&draft.manifest)),
-            None if self.wanted_start > self.pointer.log_start => (self.pointer.clone(), self.manifest.as_ref()),
+            None if self.wanted_start > self.pointer.log_start || self.loader.keeps_pointer() => {
+                (self.pointer.clone(), self.manifest.as_ref())
+            }
             None => return None,
         };
         pointer.log_start = pointer.log_start.max(self.wanted_start);

@@ -67,7 +67,7 @@ impl Task {
         // The writer's last commit may still arrive.
         tokio::time::sleep(TICK).await;
         let began = Instant::now();
-        if let Err(error) = self.tier.rebuild_manifest(self.term, writer.manifest().cloned()).await {
+        if let Err(error) = self.tier.rebuild_manifest(self.term, &writer).await {
             let partition = self.tier.name_of(self.term.prefix.partition);
             tracing::warn!(partition, %error, "a missing or damaged manifest cannot be rebuilt");
             self.shared.has_doubt.store(true, Ordering::Relaxed);
@@ -105,7 +105,7 @@ impl Task {
                 self.report(writer);
             }
             if Instant::now() >= *doubts_from && self.shared.has_doubt.swap(false, Ordering::Relaxed) {
-                if let Ok(Some(_)) = self.tier.lost_manifest(self.term.prefix.partition).await {
+                if let Ok(Some(_)) = self.tier.lost_manifest(self.term.prefix.partition, writer).await {
                     return Some(LostManifest);
                 }
                 *doubts_from = Instant::now() + self.doubt_pause();

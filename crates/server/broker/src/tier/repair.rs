@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use klamm_hosting::tier::{Term, policy};
 use klamm_tiering::survey::{self, StoreError, found};
-use klamm_tiering::writer::{BuildOrder, ProducerSource};
-use klamm_tiering::{Manifest, ObjectEntry, PartitionPrefix, ProducerState, Retired};
+use klamm_tiering::writer::{BuildOrder, ProducerSource, Writer};
+use klamm_tiering::{ObjectEntry, PartitionPrefix, ProducerState, Retired};
 use klamm_types::{Offset, TopicPartition};
 
 use super::{Tier, TierError};
@@ -67,7 +67,11 @@ impl Tier {
     }
 
     /// The key of the manifest that the partition builds on, if that manifest or one of its pages is lost.
-    pub(super) async fn lost_manifest(&self, partition: TopicPartition) -> Result<Option<Arc<str>>, StoreError> {
+    pub(super) async fn lost_manifest(
+        &self,
+        partition: TopicPartition,
+        writer: &Writer,
+    ) -> Result<Option<Arc<str>>, StoreError> {
         self.ready()
             .await
             .map_err(|error| StoreError::Failed(error.to_string()))?;
@@ -77,7 +81,7 @@ impl Tier {
         let log_start = pointer.map_or(Offset(0), |pointer| pointer.log_start.into());
         let mut key = pointer.map(|pointer| Arc::clone(&pointer.manifest));
         if image.awaits_adoption(partition) {
-            key = survey::adoptable(store, &self.adoption_order().await?, partition).await?;
+            key = survey::adoptable(store, &self.adoption_order().await?, partition, writer.local_start()).await?;
         }
         let Some(key) = key.filter(|key| !key.is_empty()) else {
             return Ok(None);
@@ -87,11 +91,11 @@ impl Tier {
             .then_some(key))
     }
 
-    /// The partition's writer MUST have ended. `known` is its last committed manifest.
-    pub(super) async fn rebuild_manifest(&self, term: Term, known: Option<Manifest>) -> Result<(), StoreError> {
+    /// The writer's requests MUST have been cancelled.
+    pub(super) async fn rebuild_manifest(&self, term: Term, writer: &Writer) -> Result<(), StoreError> {
         let partition = term.prefix.partition;
         let image = self.image().ok_or(TierError::NoReplica)?;
-        let Some(key) = self.lost_manifest(partition).await? else {
+        let Some(key) = self.lost_manifest(partition, writer).await? else {
             return Ok(());
         };
         let pointer = image
@@ -102,7 +106,19 @@ impl Tier {
         }
         self.writable().await?;
         let wanted = pointer.map(|pointer| pointer.log_start.into()..pointer.tiered_end);
-        let mut manifest = survey::rebuild(&self.objects(), partition, wanted, known).await?;
+        let mut manifest = survey::rebuild(&self.objects(), partition, wanted, writer.manifest().cloned()).await?;
+        if let Some(stale) = image.tier_pointer(partition)
+            && stale.inherited_bytes > 0
+            && manifest.log_start > stale.log_start.into()
+        {
+            tracing::error!(
+                partition = self.name_of(partition),
+                from = stale.log_start.0,
+                below = manifest.log_start.0,
+                "the lost manifest was the only list of the inherited objects; unless these offsets have expired, \
+                 restore them from the source cluster's backup"
+            );
+        }
         manifest.topic = policy(&image, partition).ok_or(TierError::NoReplica)?.topic;
         manifest.written_at = self.0.clock.wall().time;
         // The expired objects are no longer listed, but restore points may need them.

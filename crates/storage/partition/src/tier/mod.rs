@@ -37,6 +37,11 @@ pub fn log_view(
             last.bytes += log.size_bytes().saturating_sub(counted);
         }
     }
+    let is_stale = replica.tier().is_some_and(|tier| tier.is_stale);
+    let epochs = replica
+        .epochs()
+        .iter()
+        .take_while(|entry| is_stale && entry.start < replica.log_end());
     Some(LogView {
         log_start: replica.log_start().into(),
         local_start: log.log_start_offset(),
@@ -46,6 +51,7 @@ pub fn log_view(
         open_segment: log.open_segment_base(),
         tiered_end,
         segments,
+        epochs: epochs.map(|entry| (entry.epoch, entry.start)).collect(),
     })
 }
 

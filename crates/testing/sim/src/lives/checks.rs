@@ -37,8 +37,6 @@ pub struct Ledger {
     forfeited: BTreeSet<(usize, u64)>,
     /// The topics that report a dependence on another cluster, or did so when they ended.
     dependent: BTreeSet<TopicId>,
-    /// The standbys that have lost their only list of inherited objects, and so cannot report their dependence.
-    unlisted: BTreeSet<TopicId>,
     pub points: Vec<KeptPoint>,
     /// The deletions of this step: each key, the cluster that has deleted it, and whether the object was intact.
     deleted: BTreeMap<String, (usize, bool)>,
@@ -82,8 +80,8 @@ impl Ledger {
     fn culprit(&self, key: &str, user: usize, topic: Option<TopicId>) -> Option<usize> {
         let (deleter, was_intact) = *self.deleted.get(key)?;
         let owner = self.owners[&generation_of(key)?];
-        let depends = |topic| self.dependent.contains(&topic) || self.unlisted.contains(&topic);
-        let is_reported = owner != user && deleter != user && topic.is_some_and(depends);
+        let is_reported =
+            owner != user && deleter != user && topic.is_some_and(|topic| self.dependent.contains(&topic));
         let is_forced = random_of(key).is_some_and(|random| self.forfeited.contains(&(user, random)));
         // The heir could not copy the object, and has reported that until the records were deleted.
         let was_lost = owner != user && !was_intact;
@@ -233,9 +231,6 @@ pub fn objects_kept(clusters: &[Cluster], around: &mut Surroundings) {
                 around.ledger.dependent.insert(key.topic);
             } else if around.ledger.dependent.remove(&key.topic) {
                 around.say(cluster, "becomes independent", key.topic);
-                if cluster.image.mirror_write_refusal(key.topic).is_some() && around.store.has_damaged_manifest(*key) {
-                    around.ledger.unlisted.insert(key.topic);
-                }
             }
         }
     }

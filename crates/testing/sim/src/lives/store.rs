@@ -5,9 +5,9 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use klamm_tiering::Address;
 use klamm_tiering::survey::{Answer, Extent, Listed, Objects, PAGE_KEYS, StoreError};
-use klamm_tiering::{Address, PartitionPrefix};
-use klamm_types::{Timestamp, TopicPartition};
+use klamm_types::Timestamp;
 use parking_lot::Mutex;
 
 use crate::rng::Rng;
@@ -94,13 +94,6 @@ impl Store {
             store: self,
             has_faults: false,
         }
-    }
-
-    pub fn has_damaged_manifest(&self, partition: TopicPartition) -> bool {
-        let manifests = self.damaged.keys().filter(|key| key.ends_with(".manifest"));
-        manifests
-            .filter_map(|key| PartitionPrefix::of(key))
-            .any(|prefix| prefix.partition == partition)
     }
 
     pub fn has(&self, key: &str) -> bool {

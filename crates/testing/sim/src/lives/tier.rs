@@ -89,6 +89,7 @@ impl Cluster {
             open_segment: base,
             tiered_end,
             segments: Vec::from_iter((base < log.end).then_some(segment)),
+            epochs: log.epochs.clone(),
         }
     }
 
@@ -170,7 +171,12 @@ impl Cluster {
         let wanted = pointer.map(|pointer| pointer.log_start.into()..pointer.tiered_end);
         let key = match pointer {
             Some(pointer) => Some(Arc::clone(&pointer.manifest)).filter(|key| !key.is_empty()),
-            None => finish(survey::adoptable(store, &self.adoption_order(around)?, partition))?,
+            None => finish(survey::adoptable(
+                store,
+                &self.adoption_order(around)?,
+                partition,
+                writer.local_start(),
+            ))?,
         };
         let Some(key) = key else { return Ok(false) };
         if found(finish(survey::check_manifest(

@@ -3,7 +3,7 @@
 use super::*;
 
 /// The heir of 50 records, and the other cluster's generation.
-fn heir() -> (World, Uuid) {
+pub fn heir() -> (World, Uuid) {
     let (mut world, _) = tiered(50);
     let (origin, url) = (world.generation, "s3://old".into());
     let inherit = |object: ObjectEntry| ObjectEntry {

@@ -1,5 +1,6 @@
 //! Writers in a modelled world, through elections, outages and lost replies.
 
+mod adoption;
 mod inherited;
 mod world;
 
@@ -290,54 +291,6 @@ fn the_search_for_orphans_spares_later_epochs_strangers_and_a_disabled_tier() {
     world.failing = None;
     world.run(&mut leader, SETTLE);
     assert_eq!(world.garbage(), [current, later, stranger]);
-}
-
-#[test]
-fn after_a_quorum_recovery_the_leader_adopts_the_newest_manifest() {
-    let (mut world, mut leader) = tiered(30);
-    let backup = (world.pointer.clone(), world.revision);
-    world.append(70);
-    world.log_start = Offset(45);
-    world.run(&mut leader, SETTLE);
-    assert!(!world.store.contains_key(&**backup.0.manifest.as_ref().unwrap()));
-
-    (world.pointer, world.revision) = backup;
-    // The parent generation has written nothing.
-    world.policy.ancestors = [world.generation, Uuid([2; 16])].into();
-    (world.generation, world.awaits_adoption) = (Uuid([3; 16]), true);
-    (world.log_start, world.local_start) = (Offset(0), Offset(90));
-    let mut leader = world.elect();
-    world.failing = Some("list");
-    world.run(&mut leader, SETTLE);
-    assert!(world.awaits_adoption);
-
-    world.failing = None;
-    world.append(10);
-    world.run(&mut leader, SETTLE);
-    assert_eq!(world.tier(), 45..110);
-    (world.log_start, world.policy.holds_deletions) = (Offset(80), true);
-    world.run(&mut leader, SETTLE);
-    assert_eq!(world.oldest_stored(), Some(45));
-    world.policy.holds_deletions = false;
-    world.run(&mut leader, 1);
-    assert_eq!(world.oldest_stored(), Some(80));
-}
-
-#[test]
-fn an_adoption_asks_for_a_missing_manifest_unless_only_the_rest_of_a_purge_exists() {
-    for (local_start, is_lost) in [(90, true), (0, false)] {
-        let (mut world, mut leader) = tiered(100);
-        world.log_start = Offset(45);
-        world.run(&mut leader, SETTLE);
-        world.store.retain(|key, _| !key.ends_with(".manifest"));
-        world.policy.ancestors = [world.generation].into();
-        (world.generation, world.awaits_adoption) = (Uuid([3; 16]), true);
-        (world.pointer, world.log_start, world.local_start) = (Pointer::default(), Offset(0), Offset(local_start));
-        let mut leader = world.elect();
-        world.run(&mut leader, 5);
-        assert_eq!((leader.writer.take_doubt(), world.awaits_adoption), (is_lost, is_lost));
-        assert!(is_lost || world.tier() == (0..100));
-    }
 }
 
 #[test]

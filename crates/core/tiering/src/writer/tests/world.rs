@@ -209,6 +209,11 @@ impl World {
             open_segment: Offset(end / SEGMENT * SEGMENT),
             tiered_end,
             segments: segments.collect(),
+            epochs: self
+                .batches
+                .iter()
+                .map(|batch| (batch.header().partition_leader_epoch, batch.base_offset()))
+                .collect(),
         }
     }
 
