@@ -51,7 +51,7 @@ def commit_offsets_with_epochs(scene: Scene) -> str:
     for topic, epochs in (("high-epoch", range(HIGH_EPOCH, 1000)), ("low-epoch", range(local_epoch))):
         assert (read := scene.consume_with_epochs(scene.kafka, topic)) == ["0", "0"], read
         for group in (f"java-{topic}", f"go-{topic}"):
-            (commit,) = records.committed(scene.kafka, group)
+            (commit,) = records.committed(scene.kafka, topic, group)
             assert commit.leader_epoch in epochs, f"{group} committed {commit}"
     return "Java and franz-go, with leader epochs above and below Klamm's"
 

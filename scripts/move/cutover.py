@@ -89,7 +89,7 @@ def go_back(scene: Scene) -> str:
     expected = [*unread, *records.numbers_of(processed)]
     kafka.delete_topic("orders")
     with start_mirror_maker(scene.folder, properties, QUICK_JVM, "-XX:+UseSerialGC"):
-        until("the group is back", lambda: records.committed(kafka, "returning"))
+        until("the group is back", lambda: records.committed(kafka, "orders", "returning"))
         until("the records are back", lambda: records.numbers_of(records.read(kafka, "orders")) == expected)
     resumed = records.numbers_of(records.read_in_group(kafka, "orders", "returning"))
     assert set(unread) <= set(resumed), "the group skipped records"

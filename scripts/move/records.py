@@ -9,7 +9,6 @@ from typing import Any, NamedTuple
 from confluent_kafka import (
     OFFSET_BEGINNING,
     Consumer,
-    ConsumerGroupTopicPartitions,
     KafkaError,
     KafkaException,
     Producer,
@@ -106,9 +105,12 @@ def numbers_of(records: Iterable[Record]) -> list[int]:
     return sorted(int(record.value) for record in records)
 
 
-def committed(cluster: Cluster, group: str) -> list[TopicPartition]:
-    answer = cluster.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group]
-    return list(answer.result().topic_partitions)
+def committed(cluster: Cluster, topic: str, group: str) -> list[TopicPartition]:
+    """Uses a consumer, because librdkafka's admin client can crash when the group's coordinator has moved."""
+    partitions = [TopicPartition(topic, number) for number in range(len(cluster.leaders(topic)))]
+    with consumer(cluster, group) as member:
+        commits = member.committed(partitions, TIMEOUT_SECONDS) if partitions else []
+    return [commit for commit in commits if commit.offset >= 0]
 
 
 def batches(cluster: Cluster, topic: str, partition: int) -> Iterator[bytes]:
