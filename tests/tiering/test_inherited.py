@@ -10,8 +10,10 @@ from backups import (
     destroy,
     is_current,
     is_read_only,
+    recover_quorum,
     refusal,
     restart,
+    save_metadata,
     status,
     tiered_objects,
     url,
@@ -172,3 +174,23 @@ def test_objects_that_two_topics_share_are_not_taken_over(start, bucket, tmp_pat
         "the sharing is the obstacle",
         lambda: "may share inherited objects" in refusal(new, f"bucket take-over --from {url(bucket)}"),
     )
+
+
+@pytest.mark.parametrize("loses_quorum", [False, True])
+def test_a_standby_keeps_its_inherited_objects_without_a_manifest(old, start, bucket, tmp_path, loses_quorum):
+    own = tmp_path / "own"
+    new = start(nodes=1, bucket_url=url(own))
+    back_up(old)
+    new.run(f"bucket attach old --from {url(bucket)}")
+    until("the standby has caught up", lambda: is_current(new, "old"))
+    save_metadata(new, tmp_path / "metadata")
+    new.pause(1)
+    for path in own.glob("*/*/0/*.manifest"):
+        path.unlink()
+    if loses_quorum:
+        recover_quorum(new, tmp_path / "metadata")
+    else:
+        new.kill(1)
+        new.start(1)
+    assert read(new, "orders") == list(range(3000))
+    assert status(new)["inherited"]

@@ -40,6 +40,10 @@ pub enum KeyName {
         epoch: LeaderEpoch,
         sequence: u64,
     },
+    /// A second copy of an heir's first manifest. No listing of the heir's folders would reveal the inherited objects.
+    Inherited {
+        epoch: LeaderEpoch,
+    },
 }
 
 pub fn root(generation: Uuid) -> String {
@@ -117,6 +121,7 @@ pub fn adoptable_manifest<'a>(keys: impl Iterator<Item = &'a str> + Clone, local
     }
     let objects = keys.filter_map(|key| match KeyName::parse(key)? {
         KeyName::Data { epoch, base, .. } => Some((epoch, base, key)),
+        KeyName::Inherited { epoch } => Some((epoch, Offset(0), key)),
         _ => None,
     });
     objects.clone().find(|&(_, base, _)| base <= local_start)?;
@@ -194,6 +199,7 @@ impl KeyName {
             KeyName::Data { epoch, base, end } => range(epoch, base, end) + ".data",
             KeyName::Page { epoch, base, end } => range(epoch, base, end) + ".page",
             KeyName::Manifest { epoch, sequence } => format!("{epoch:010}-{sequence:020}-{random:016x}.manifest"),
+            KeyName::Inherited { epoch } => format!("{epoch:010}-{random:016x}.inherited"),
         }
     }
 
@@ -218,6 +224,7 @@ impl KeyName {
                 epoch,
                 sequence: parts.next()?.parse().ok()?,
             },
+            "inherited" => KeyName::Inherited { epoch },
             _ => return None,
         };
         u64::from_str_radix(parts.next()?, 16).ok()?;
@@ -227,7 +234,10 @@ impl KeyName {
     /// The leader epoch of the writer.
     pub fn epoch(self) -> LeaderEpoch {
         match self {
-            KeyName::Data { epoch, .. } | KeyName::Page { epoch, .. } | KeyName::Manifest { epoch, .. } => epoch,
+            KeyName::Data { epoch, .. }
+            | KeyName::Page { epoch, .. }
+            | KeyName::Manifest { epoch, .. }
+            | KeyName::Inherited { epoch } => epoch,
         }
     }
 }

@@ -140,8 +140,8 @@ impl Manifest {
     }
 
     /// Fills an empty manifest with another cluster's objects, which must cover the offsets from the log start on.
-    /// Returns the pointer, and the pages and then the manifest, which must be stored in this order. `epoch` must be
-    /// below the epoch of the partition's first leader.
+    /// Returns the pointer, and the pages, the manifest and its copy, which must be stored in this order. `epoch` must
+    /// be below the epoch of the partition's first leader.
     ///
     /// # Errors
     /// The objects have gaps or overlap.
@@ -167,7 +167,10 @@ impl Manifest {
         }
         let key = prefix.key(KeyName::Manifest { epoch, sequence: 0 }, random);
         let pointer = self.pointer(Arc::clone(&key));
-        Ok((pointer, self.into_parts(key, prefix, epoch, random)))
+        let mut parts = self.into_parts(key, prefix, epoch, random);
+        let copy = prefix.key(KeyName::Inherited { epoch }, random);
+        parts.extend(parts.last().map(|(_, manifest)| (copy, manifest.clone())));
+        Ok((pointer, parts))
     }
 
     /// New pages in the writer's folder, and then the manifest under this key. They must be stored in this order.

@@ -25,7 +25,7 @@ enum Candidate {
 }
 
 /// A manifest without pages for the `wanted` offsets, or else for as many as the objects cover up to the last one.
-/// It builds on `known`, or on the newest intact manifest.
+/// It builds on `known`, on the newest intact manifest, or on the list of the inherited objects.
 ///
 /// # Errors
 /// The store failed, or a wanted offset is in no object.
@@ -38,13 +38,24 @@ pub async fn rebuild(
     let mut listed = list_partition(store, partition).await?;
     // A name begins with the leader epoch.
     listed.sort_by_cached_key(|object| object.key.rsplit('/').next().map(str::to_owned));
-    for object in listed.iter().rev() {
-        if known.is_none() && matches!(KeyName::parse(&object.key), Some(KeyName::Manifest { .. })) {
-            known = found(manifest(store, &object.key).await)?.ok();
-        }
+    if known.is_none() {
+        known = newest_intact(store, &listed, |name| matches!(name, KeyName::Manifest { .. })).await?;
+    }
+    let mut inherited = Vec::new();
+    if known.is_none() {
+        known = newest_intact(store, &listed, |name| matches!(name, KeyName::Inherited { .. })).await?;
+        inherited.extend(
+            known
+                .iter_mut()
+                .flat_map(|first| std::mem::take(&mut first.listing).objects),
+        );
     }
     let mut rebuilt = known.unwrap_or_else(|| Manifest::empty(partition, TopicDescription::default(), Offset(0)));
     let mut by_end = candidates(store, &listed, &std::mem::take(&mut rebuilt.listing)).await?;
+    // The heir may have copied an object since, and the original may be gone.
+    for entry in inherited {
+        by_end.entry(entry.end).or_insert(Candidate::Described(entry));
+    }
     let last = by_end.last_key_value().map_or(rebuilt.log_start, |(&end, _)| end);
     let range = wanted.clone().unwrap_or(rebuilt.log_start..last);
     let mut chain = Vec::new();
@@ -81,16 +92,27 @@ pub async fn rebuild(
     rebuilt.expiries.clear();
     rebuilt.epochs.truncate(range.end);
     rebuilt.count(None);
-    if rebuilt
-        .listing
-        .objects
-        .iter()
-        .any(|object| object.address.bucket.is_some())
-    {
+    let is_foreign = |object: &ObjectEntry| object.address.bucket.is_some();
+    if rebuilt.listing.objects.iter().any(is_foreign) {
         rebuilt.inherited_bytes = rebuilt.inherited_bytes.max(1);
     }
     rebuilt.validate().map_err(StoreError::format("the rebuilt manifest"))?;
     Ok(rebuilt)
+}
+
+async fn newest_intact(
+    store: &dyn Objects,
+    listed: &[Listed],
+    is_wanted: fn(KeyName) -> bool,
+) -> Result<Option<Manifest>, StoreError> {
+    for object in listed.iter().rev() {
+        if KeyName::parse(&object.key).is_some_and(is_wanted)
+            && let Ok(intact) = found(manifest(store, &object.key).await)?
+        {
+            return Ok(Some(intact));
+        }
+    }
+    Ok(None)
 }
 
 /// The best object for each end: one of the known list, or else an existing one, or else one that another page names.

@@ -302,7 +302,8 @@ impl Writer {
             let has_expired = || manifest.has_inherited(key, manifest.kept_from) || is_planted(Bug::SweepWholeOrigin);
             name.is_some_and(|name| {
                 if is_own_folder {
-                    name.epoch() < self.epoch
+                    let is_needed = matches!(name, KeyName::Inherited { .. }) && manifest.inherited_bytes > 0;
+                    name.epoch() < self.epoch && !is_needed
                 } else {
                     has_expired()
                 }

@@ -119,7 +119,7 @@ impl Purge {
                     Some(_) => Some(key),
                     None => newest.insert(prefix, key),
                 },
-                KeyName::Data { .. } | KeyName::Page { .. } => Some(key),
+                KeyName::Data { .. } | KeyName::Page { .. } | KeyName::Inherited { .. } => Some(key),
             }
         })
         .await?;

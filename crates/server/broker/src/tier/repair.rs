@@ -115,7 +115,7 @@ impl Tier {
                 partition = self.name_of(partition),
                 from = stale.log_start.0,
                 below = manifest.log_start.0,
-                "the lost manifest was the only list of the inherited objects; unless these offsets have expired, \
+                "the rebuilt manifest may lack inherited objects; unless these offsets have expired, \
                  restore them from the source cluster's backup"
             );
         }

@@ -87,8 +87,8 @@ fn a_manifest_that_an_unclean_election_has_abandoned_is_only_the_last_resort() {
 }
 
 #[test]
-fn an_heir_that_has_lost_its_manifest_keeps_its_pointer() {
+fn an_heir_that_has_lost_both_lists_keeps_its_pointer() {
     let (mut world, _) = inherited::heir();
-    world.store.retain(|key, _| !key.ends_with(".manifest"));
+    world.store.retain(|key, _| key.ends_with(".data"));
     assert_eq!(first_commit(&mut world), world.pointer);
 }

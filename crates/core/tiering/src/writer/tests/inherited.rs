@@ -63,6 +63,7 @@ fn the_dependence_lasts_until_every_object_is_copied() {
     world.run(&mut leader, SETTLE);
     assert!(foreign(&world) == 1 && world.pointer.inherited_bytes > 0);
     assert!(leader.writer.status().problem.unwrap().contains(&key));
+    assert!(world.store.keys().any(|key| key.ends_with(".inherited")));
 
     world.store.insert(key, intact);
     world.run(&mut leader, SETTLE);
