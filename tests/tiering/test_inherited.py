@@ -182,11 +182,10 @@ def test_a_standby_keeps_its_inherited_objects_without_a_manifest(old, start, bu
     new = start(nodes=1, bucket_url=url(own))
     back_up(old)
     new.run(f"bucket attach old --from {url(bucket)}")
-    until("the standby has caught up", lambda: is_current(new, "old"))
+    until("the standby has caught up", lambda: is_current(new, old, "orders"))
     save_metadata(new, tmp_path / "metadata")
-    new.pause(1)
     for path in own.glob("*/*/0/*.manifest"):
-        path.unlink()
+        path.unlink(missing_ok=True)
     if loses_quorum:
         recover_quorum(new, tmp_path / "metadata")
     else:
