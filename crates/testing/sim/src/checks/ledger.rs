@@ -61,6 +61,8 @@ pub struct Ledger {
     order: Order,
     /// Replaces `order` for the producers that the leader did not know after a loss.
     forgotten: BTreeMap<ProducerId, Order>,
+    /// The other producers that have committed nothing since that loss.
+    silent: BTreeSet<ProducerId>,
     /// The refused sequences that producers skip after an abort.
     pub skipped_sequences: BTreeSet<(ProducerId, ProducerEpoch, i32)>,
     pub acknowledged: u64,
@@ -149,9 +151,16 @@ impl Ledger {
     /// After a loss, a leader may not know a producer whose surviving batches are all compacted or tiered. As in Kafka,
     /// that producer continues with any sequence.
     pub fn forget_producers(&mut self, log: &[Batch], known: &ProducerTable) {
-        let producers = log.iter().map(|batch| batch.header().producer_id);
-        let unknown = producers.filter(|&producer| known.get(producer).is_none());
-        self.forgotten = unknown.map(|producer| (producer, Order::after_loss())).collect();
+        self.silent = log.iter().map(|batch| batch.header().producer_id).collect();
+        self.forgotten.clear();
+        self.forget_silent_producers(known);
+    }
+
+    /// A later leader has truncated the lost batches, and may have compacted more of the surviving ones.
+    pub fn forget_silent_producers(&mut self, known: &ProducerTable) {
+        let unknown = self.silent.extract_if(.., |&producer| known.get(producer).is_none());
+        self.forgotten
+            .extend(unknown.map(|producer| (producer, Order::after_loss())));
     }
 
     /// A mirror's seal is committed.
@@ -284,6 +293,7 @@ impl Ledger {
             last: header.last_sequence().0,
         };
         self.once.committed(stamp, batch.base_offset())?;
+        self.silent.remove(&stamp.producer);
         let order = self.forgotten.get_mut(&stamp.producer).unwrap_or(&mut self.order);
         if self
             .skipped_sequences

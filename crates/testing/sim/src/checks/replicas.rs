@@ -260,9 +260,13 @@ impl Checks<'_> {
         let last_stable = here.own.replica.last_stable_offset();
         // A replica that has restarted its log at the tier's log start may not have received that pointer yet.
         let pointer = self.controller.image().tier_pointer(here.own.named.id);
-        let deleted = pointer.map_or(Offset(0), |pointer| {
-            here.own.log.log_start_offset().min(pointer.log_start.into())
-        });
+        let local_start = here.own.log.log_start_offset();
+        let deleted = match pointer {
+            // The leader has not committed that log start yet.
+            Some(pointer) if local_start > pointer.tiered_end && local_start <= ledger.front.deletable() => local_start,
+            Some(pointer) => local_start.min(pointer.log_start.into()),
+            None => Offset(0),
+        };
         let log_start = here.own.log_start().max(deleted);
         let observer = &self.transactions.observer;
         let stable = observer.stable(here.partition, last_stable, log_start);

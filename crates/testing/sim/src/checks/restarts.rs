@@ -49,6 +49,9 @@ impl Checks<'_> {
     pub fn follow_leader(&mut self, here: &Here<'_>, epoch: LeaderEpoch) -> Result<(), Broken> {
         let partition = here.partition;
         if epoch <= self.ledgers[partition].since || !self.may_lose_until(partition, epoch) {
+            if self.ledgers[partition].is_compacted() {
+                self.ledgers[partition].forget_silent_producers(here.own.replica.producers());
+            }
             return Ok(());
         }
         let end = here.own.log.log_end_offset();
