@@ -50,6 +50,7 @@ def outage(start, tmp_path):
         cluster.stop(node)
     restore(tmp_path / "snapshot", cluster.nodes[3].disks()[0])
     cluster.start(3, wait=False)
+    until("broker 3 waits", lambda: all("compare logs" in cluster.run(f"topic why {topic}") for topic in minimums))
     return cluster
 
 
