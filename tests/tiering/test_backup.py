@@ -329,7 +329,11 @@ def test_requests_grow_with_brokers_and_not_with_partitions(start, store):
     assert len(puts) < 20 * rounds
     # The default rate allows only 160 of these small objects a second.
     cluster.run("config alter --cluster klamm.backup.verify.bytes.per.second=0")
-    cluster.run("backup verify")
+    # About 14,000 requests can outlast one timeout, so the test only demands progress.
+    verify = cluster.spawn(cluster.klamm, f"--bootstrap={cluster.bootstrap}", "backup", "verify")
+    for count in range(1000, len(partitions) * rounds, 1000):
+        until(f"{count} GETs", lambda n=count: verify.process.poll() is not None or len(store.proxy.seen("GET")) > n)
+    assert verify.process.wait(TIMEOUT) == 0, verify.lines()
 
 
 def test_points_continue_while_a_fifth_of_the_requests_is_refused(cluster, store, start):
