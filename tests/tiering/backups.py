@@ -122,9 +122,13 @@ def save_metadata(cluster, file):
 
 
 def recover_quorum(cluster, file):
+    cluster.stop(1)
+    start_with_recovered_quorum(cluster, file)
+
+
+def start_with_recovered_quorum(cluster, file):
     node = cluster.nodes[1]
     [layout] = json.loads((node.folder.parent / "cluster.json").read_text())["nodes"]
-    cluster.stop(1)
     data = node.disks()[0]
     (data / "quorum").rename(file.with_name("lost-quorum"))
     cluster.run(f"quorum recover --data-dir {data} --node 1 --address {layout['grpc']} --from {file}")

@@ -10,10 +10,10 @@ from backups import (
     destroy,
     is_current,
     is_read_only,
-    recover_quorum,
     refusal,
     restart,
     save_metadata,
+    start_with_recovered_quorum,
     status,
     tiered_objects,
     url,
@@ -184,12 +184,13 @@ def test_a_standby_keeps_its_inherited_objects_without_a_manifest(old, start, bu
     new.run(f"bucket attach old --from {url(bucket)}")
     until("the standby has caught up", lambda: is_current(new, old, "orders"))
     save_metadata(new, tmp_path / "metadata")
-    for path in own.glob("*/*/0/*.manifest"):
-        path.unlink(missing_ok=True)
+    new.stop(1)
+    assert (manifests := list(own.glob("*/*/0/*.manifest")))
+    for path in manifests:
+        path.unlink()
     if loses_quorum:
-        recover_quorum(new, tmp_path / "metadata")
+        start_with_recovered_quorum(new, tmp_path / "metadata")
     else:
-        new.kill(1)
         new.start(1)
     assert read(new, "orders") == list(range(3000))
     assert status(new)["inherited"]
