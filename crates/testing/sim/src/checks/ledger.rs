@@ -58,9 +58,10 @@ pub struct Ledger {
     log: LogMatching,
     places: OneBatchPerPlace,
     once: NoDuplicate,
-    order: Order,
-    /// Replaces `order` for the producers that the leader did not know after a loss.
-    forgotten: BTreeMap<ProducerId, Order>,
+    /// Lacks the producers that the leader did not know after a loss.
+    orders: BTreeMap<ProducerId, Order>,
+    /// The batches with which those producers continued. A later restart must accept their sequences again.
+    resumptions: Vec<Placed>,
     /// The other producers that have committed nothing since that loss.
     silent: BTreeSet<ProducerId>,
     /// The refused sequences that producers skip after an abort.
@@ -125,7 +126,7 @@ impl Ledger {
             leaders: old.leaders,
             log: LogMatching::starting_at(start),
             places: old.places,
-            order: Order::after_loss(),
+            resumptions: old.resumptions,
             skipped_sequences: old.skipped_sequences,
             acknowledged: old.acknowledged,
             removals: old.removals,
@@ -137,11 +138,14 @@ impl Ledger {
             if old.seal == Some(placed(batch)) {
                 self.sealed(batch);
             }
+            if self.resumptions.contains(&placed(batch)) {
+                self.orders.remove(&batch.header().producer_id);
+            }
             self.log.covered(placed(batch))?;
             self.add(batch, epoch)?;
             // The leader may never have seen the producers of deleted batches.
             if batch.next_offset() <= held.start {
-                self.order = Order::after_loss();
+                self.orders.clear();
             }
         }
         self.has_lost_mirrored = self.writer == Writer::Mirror;
@@ -152,15 +156,14 @@ impl Ledger {
     /// that producer continues with any sequence.
     pub fn forget_producers(&mut self, log: &[Batch], known: &ProducerTable) {
         self.silent = log.iter().map(|batch| batch.header().producer_id).collect();
-        self.forgotten.clear();
         self.forget_silent_producers(known);
     }
 
     /// A later leader has truncated the lost batches, and may have compacted more of the surviving ones.
     pub fn forget_silent_producers(&mut self, known: &ProducerTable) {
-        let unknown = self.silent.extract_if(.., |&producer| known.get(producer).is_none());
-        self.forgotten
-            .extend(unknown.map(|producer| (producer, Order::after_loss())));
+        for producer in self.silent.extract_if(.., |&producer| known.get(producer).is_none()) {
+            self.orders.remove(&producer);
+        }
     }
 
     /// A mirror's seal is committed.
@@ -294,7 +297,11 @@ impl Ledger {
         };
         self.once.committed(stamp, batch.base_offset())?;
         self.silent.remove(&stamp.producer);
-        let order = self.forgotten.get_mut(&stamp.producer).unwrap_or(&mut self.order);
+        if self.has_restarted() && !self.orders.contains_key(&stamp.producer) {
+            self.orders.insert(stamp.producer, Order::after_loss());
+            self.resumptions.push(placed(batch));
+        }
+        let order = self.orders.entry(stamp.producer).or_default();
         if self
             .skipped_sequences
             .contains(&(stamp.producer, stamp.epoch, stamp.first - 1))
