@@ -271,8 +271,8 @@ run_more-seeds() { "$tested/klamm-sim" --seeds "$(seeds_from 1000 4000)"; }
 step lives - needs=binaries by=release
 run_lives() { "$tested/klamm-sim" --lives --seeds "$(seeds_from 0 5000)"; }
 
-step quorum - needs=build by=release
-run_quorum() { KLAMM_SEEDS=$(seeds_from 0 500) KLAMM_PLANTED=all scripts/lib/cargo-test --lib test_simulation::tests -- --nocapture; }
+step quorum - needs=cc by=release
+run_quorum() { KLAMM_SEEDS=$(seeds_from 0 500) prove quorum; }
 
 step power-loss - needs=fuse,build by=release
 run_power-loss() { KLAMM_SEEDS=$(seeds_from 0 1000) scripts/lib/cargo-test --lib contract_test::power::a_loss_of_power -- --nocapture; }

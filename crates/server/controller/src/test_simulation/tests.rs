@@ -97,7 +97,8 @@ fn caught(bug: Planted, times: usize) -> Vec<u64> {
         Err(failure) => {
             let broken = failure.broken.lines().next().unwrap_or_default();
             println!("  {bug:?} in seed {seed}: {broken}");
-            true
+            // A busy machine times out without any bug.
+            !broken.ends_with("of real time")
         }
     });
     seeds.take(times).collect()
