@@ -273,6 +273,8 @@ pub enum Effect {
     /// Delete the whole log durably and begin an empty one at `at`, with this producer state.
     RestartLog {
         at: Offset,
+        /// At most `at`. It MUST be durable before the new log is.
+        log_start: LogStartOffset,
         producers: ProducerTable,
     },
     /// Like [`Effect::RestartLog`], at the tiered end. The leader epochs are stored too.

@@ -164,7 +164,7 @@ impl Follower {
                 // The leader has all of these records that are still valid, so nothing is lost.
                 (self.begins_for, self.tier_start) = (log_start, None);
                 self.state = State::Truncating;
-                ctx.log.want_restart(log_start.into(), producers);
+                ctx.log.want_restart(log_start.into(), log_start, producers);
             }
             SubscribeAnswer::Diverged { epoch, end_offset } => {
                 let truncation = divergence(ctx, epoch, end_offset);

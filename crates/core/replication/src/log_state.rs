@@ -4,6 +4,7 @@
 //! so their order is enforced in one place.
 
 mod start;
+mod truncation;
 
 use std::collections::VecDeque;
 
@@ -112,6 +113,8 @@ pub(crate) struct LogState {
     inherited: ProducerTable,
     /// The leader epochs with which a log begins that restarts at the tiered end.
     inherited_epochs: Option<EpochStarts>,
+    /// The log start that the leader or the tier has named for the pending restart.
+    inherited_log_start: LogStartOffset,
     /// The replica has stopped: accepted batches may never be written.
     stopped: bool,
 }
@@ -156,6 +159,7 @@ impl LogState {
             truncation: TruncationState::No,
             has_diverged: false,
             inherited: ProducerTable::default(),
+            inherited_log_start: LogStartOffset(0),
             inherited_epochs: None,
             stopped: false,
         }
@@ -313,83 +317,6 @@ impl LogState {
         self.flush_due |= self.flush_at.take_if(|at| *at <= now).is_some();
     }
 
-    pub fn want_truncation(&mut self, truncation: Truncation) {
-        let (Truncation::To(to) | Truncation::RestartAt(to)) = truncation;
-        self.truncation = TruncationState::Wanted(truncation);
-        (self.inherited, self.inherited_epochs) = (ProducerTable::new(to), None);
-    }
-
-    /// Requests a restart of the log at `at`, with the state of the producers whose records were deleted.
-    pub fn want_restart(&mut self, at: Offset, producers: ProducerTable) {
-        self.truncation = TruncationState::Wanted(Truncation::RestartAt(at));
-        (self.inherited, self.inherited_epochs) = (producers, None);
-    }
-
-    /// Requests a restart of the log at the tiered end.
-    pub fn want_restart_at_tier(&mut self, start: TierStart) {
-        self.truncation = TruncationState::Wanted(Truncation::RestartAt(start.offset()));
-        (self.inherited, self.inherited_epochs) = (start.producers, Some(start.epochs));
-    }
-
-    /// Drops a truncation that has not been issued yet, because the role that wanted it has ended.
-    pub fn forget_truncation(&mut self) {
-        if matches!(self.truncation, TruncationState::Wanted(_)) {
-            self.truncation = TruncationState::No;
-            self.has_diverged = false;
-        }
-    }
-
-    /// Applies a completed truncation and returns it; `None` if none was pending.
-    pub fn truncated(
-        &mut self,
-        start: LocalStartOffset,
-        log_end: Offset,
-        producers: ProducerTable,
-    ) -> Option<Truncation> {
-        let TruncationState::Given(truncation) = self.truncation else {
-            return None;
-        };
-        self.truncation = TruncationState::No;
-        self.has_diverged = false;
-        let producer_ids_max = self.producers.ids_max();
-        let log_start = if self.is_tiered() {
-            self.log_start.min(LogStartOffset(start.0))
-        } else {
-            LogStartOffset(start.0)
-        };
-        match truncation {
-            Truncation::To(_) => self.epochs.truncate(log_end),
-            Truncation::RestartAt(_) => {
-                self.epochs = EpochTable::new(self.inherited_epochs.take().unwrap_or_default(), log_start);
-            }
-        }
-        (self.log_start, self.local_start) = (log_start, start);
-        self.log_start_stored = match truncation {
-            // The truncation has stored no log start.
-            Truncation::To(_) => self.log_start_stored.min(log_start),
-            // A restart clears the checkpoints, and the first segment of a tiered log does not show the log start.
-            Truncation::RestartAt(_) if self.is_tiered() => LogStartOffset(0),
-            Truncation::RestartAt(_) => log_start,
-        };
-        self.log_start_storing = None;
-        self.accepted = log_end;
-        self.written = log_end;
-        self.recovered = self.recovered.min(log_end);
-        self.flushed = match truncation {
-            Truncation::To(_) => self.flushed.min(log_end),
-            Truncation::RestartAt(_) => log_end,
-        };
-        self.high_watermark = HighWatermark(match truncation {
-            Truncation::To(_) => self.high_watermark.0.min(log_end.0),
-            // Everything below the leader's log start or the tiered end is committed.
-            Truncation::RestartAt(_) => log_end.0,
-        });
-        self.producers = producers;
-        self.producers.limit(producer_ids_max);
-        self.producers.committed(self.high_watermark);
-        Some(truncation)
-    }
-
     pub fn raise_high_watermark(&mut self, to: HighWatermark) -> bool {
         let grows = to > self.high_watermark;
         if grows {
@@ -420,7 +347,11 @@ impl LogState {
                     let producers = std::mem::take(&mut self.inherited);
                     effects.push(match (truncation, self.inherited_epochs.clone()) {
                         (Truncation::To(to), _) => Effect::Truncate { to },
-                        (Truncation::RestartAt(at), None) => Effect::RestartLog { at, producers },
+                        (Truncation::RestartAt(at), None) => Effect::RestartLog {
+                            at,
+                            log_start: self.log_start_after_truncation(at),
+                            producers,
+                        },
                         (Truncation::RestartAt(_), Some(epochs)) => {
                             Effect::RestartAtTier(Box::new(TierStart { epochs, producers }))
                         }

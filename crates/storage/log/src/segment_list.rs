@@ -241,7 +241,7 @@ impl Log {
         })
     }
 
-    /// The log start that a [`LogStartJob`] has stored.
+    /// The log start that a [`LogStartJob`] or a restart of the log has stored.
     pub fn listed_log_start(&self) -> Offset {
         self.shared.list.lock().list.log_start
     }

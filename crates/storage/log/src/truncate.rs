@@ -138,28 +138,34 @@ impl Log {
     /// # Errors
     /// After a disk error the log has failed until it is opened again.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), ChangeError> {
-        self.restart_with_producers(offset, None)
+        self.restart_with_producers(offset, Offset(0), None)
     }
 
     /// Like [`Log::truncate_fully_and_start_at`], with a snapshot of the producers below `offset`. The snapshot is
-    /// durable before the new segment exists, because a log without it would forget open transactions.
+    /// durable before the new segment exists, because a log without it would forget open transactions. So is
+    /// `log_start`, which the first segment of a tiered log does not show.
     ///
     /// # Errors
     /// After a disk error the log has failed until it is opened again.
-    pub fn restart_with_producers(&mut self, offset: Offset, snapshot: Option<&[u8]>) -> Result<(), ChangeError> {
+    pub fn restart_with_producers(
+        &mut self,
+        offset: Offset,
+        log_start: Offset,
+        snapshot: Option<&[u8]>,
+    ) -> Result<(), ChangeError> {
         if self.failure() == Some(Failure::Flush) {
             return Err(ChangeError::Failed(Failure::Flush));
         }
         let shared = self.shared.clone();
         let _guard = shared.lock_syncs();
         shared.next_revision();
-        self.start_again(offset, snapshot)
+        self.start_again(offset, log_start, snapshot)
             .inspect_err(|_| shared.fail_truncation(Offset(0)))?;
         shared.mend();
         Ok(())
     }
 
-    fn start_again(&mut self, offset: Offset, snapshot: Option<&[u8]>) -> Result<(), DiskError> {
+    fn start_again(&mut self, offset: Offset, log_start: Offset, snapshot: Option<&[u8]>) -> Result<(), DiskError> {
         self.forget_resume_point_above(Offset::NONE)?;
         progress::remove(&*self.disk, &self.dir)?;
         self.remove_list()?;
@@ -180,6 +186,7 @@ impl Log {
         if let Some(bytes) = snapshot {
             self.store_snapshot_durably(offset, bytes)?;
         }
+        self.store_list(|list| list.log_start = log_start)?;
         let files = SegmentFiles::new(self.disk.clone(), self.dir.clone(), offset);
         self.segments = vec![Segment::create(files)?];
         self.aborted.clear();

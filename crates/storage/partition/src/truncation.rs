@@ -2,7 +2,7 @@
 
 use klamm_log::{ChangeError, DiskError, Log, ReadError};
 use klamm_replication::{Event, ProducerTable, TierStart, event};
-use klamm_types::{Offset, Timestamp, chain};
+use klamm_types::{LogStartOffset, Offset, Timestamp, chain};
 
 use crate::open::rebuild_state;
 
@@ -10,8 +10,8 @@ use crate::open::rebuild_state;
 #[derive(Clone, Debug)]
 pub enum Truncation {
     To(Offset),
-    /// Start the log again at this offset, with the known state of the producers below it.
-    RestartAt(Offset, ProducerTable),
+    /// Start the log again at this offset, with its log start and the known state of the earlier producers.
+    RestartAt(Offset, LogStartOffset, ProducerTable),
     /// Start the log again at the tiered end.
     RestartAtTier(Box<TierStart>),
 }
@@ -20,7 +20,7 @@ impl Truncation {
     /// Where the log ends afterwards, unless the offset lies inside a batch.
     pub fn offset(&self) -> Offset {
         match self {
-            Truncation::To(offset) | Truncation::RestartAt(offset, _) => *offset,
+            Truncation::To(offset) | Truncation::RestartAt(offset, ..) => *offset,
             Truncation::RestartAtTier(start) => start.offset(),
         }
     }
@@ -63,13 +63,13 @@ pub fn truncate(
             lower(log.truncation_end(to)?)?;
             log.truncate_to(to)?;
         }
-        Truncation::RestartAt(at, producers) => {
+        Truncation::RestartAt(at, log_start, producers) => {
             lower(Offset(0))?;
-            restart(log, at, &producers)?;
+            restart(log, at, log_start, &producers)?;
         }
         Truncation::RestartAtTier(start) => {
             lower(Offset(0))?;
-            restart(log, start.offset(), &start.producers)?;
+            restart(log, start.offset(), LogStartOffset(0), &start.producers)?;
             // The epochs come last: if a crash leaves the log without them, it is restarted again.
             if let Err(error) = log.store_tiered_epochs(start.epochs.entries(), start.offset()) {
                 let error = chain(&error);
@@ -87,7 +87,7 @@ pub fn truncate(
     Ok(vec![truncated])
 }
 
-fn restart(log: &mut Log, at: Offset, below: &ProducerTable) -> Result<(), ChangeError> {
+fn restart(log: &mut Log, at: Offset, log_start: LogStartOffset, below: &ProducerTable) -> Result<(), ChangeError> {
     let snapshot = (!below.is_empty()).then(|| below.encode());
-    log.restart_with_producers(at, snapshot.as_deref())
+    log.restart_with_producers(at, log_start.into(), snapshot.as_deref())
 }

@@ -24,7 +24,8 @@ impl Follower {
 
     pub(super) fn restart(&mut self, ctx: &mut Context<'_>, at: Offset, producers: ProducerTable) {
         self.begin_truncating(ctx, at);
-        ctx.log.want_restart(at, producers);
+        let log_start = self.begins_for.max(self.leader_log_start);
+        ctx.log.want_restart(at, log_start, producers);
     }
 
     /// Loses nothing: the bucket or the leader has every record of this log.

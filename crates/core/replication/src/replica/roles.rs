@@ -166,7 +166,7 @@ impl Replica {
                 self.log.want_truncation(Truncation::To(from));
             } else {
                 let producers = self.log.producers.below(start, PRODUCERS_TOLD_MAX);
-                self.log.want_restart(start, producers);
+                self.log.want_restart(start, self.log.log_start, producers);
             }
         }
     }

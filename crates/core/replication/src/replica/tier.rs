@@ -113,7 +113,8 @@ impl Replica {
             return Some(BTreeMap::new());
         }
         if tier.is_empty() {
-            self.log.want_restart(tier.end, ProducerTable::new(tier.end));
+            self.log
+                .want_restart(tier.end, tier.log_start, ProducerTable::new(tier.end));
             return None;
         }
         let Some(state) = self.tier_work.loaded.take().filter(|state| state.end == tier.end) else {

@@ -3,8 +3,8 @@
 //! After a quorum recovery the pointer may be stale, and its manifest gone. The leader then *adopts* the newest manifest
 //! of the earlier generations. That manifest may never have been committed, but it lists only committed records.
 //!
-//! An unclean election can give up such records, and its leader writes new ones at the same offsets. If that leader has
-//! stored no manifest, the newest manifest is *abandoned*, and the leader adopts the newest one that is not.
+//! An unclean election can lose such records, and the elected leader then writes new records at the same offsets. A
+//! manifest that lists the lost records is *abandoned*. An adoption prefers an older manifest to an abandoned one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -302,20 +302,23 @@ fn a_log_can_start_again_elsewhere() {
 }
 
 #[test]
-fn a_log_never_restarts_without_its_producers() {
+fn a_log_never_restarts_without_its_producers_and_its_log_start() {
     let failed_write = Fault::next(Operation::Write, ".snapshot", Effect::Io);
-    for fault in (0..40).map(Fault::power_cut_after).chain([failed_write]) {
+    for fault in (0..60).map(Fault::power_cut_after).chain([failed_write]) {
         let disk = SimDisk::new();
         let (mut log, _) = open(&disk);
         append_some(&mut log, 1, 2, 100);
         disk.inject(fault);
-        let is_done = log.restart_with_producers(Offset(500), Some(b"state")).is_ok();
+        let is_done = log
+            .restart_with_producers(Offset(500), Offset(400), Some(b"state"))
+            .is_ok();
         disk.take_faults();
         disk.crash(&mut |_| 0);
-        let (_, recovery) = open_with(&disk, config(), unclean(0));
+        let (log, recovery) = open_with(&disk, config(), unclean(0));
         let has_restarted = recovery.log_end_offset == Offset(500);
         assert!(has_restarted || !is_done);
         assert_eq!(recovery.producer_snapshot.is_some(), has_restarted);
+        assert_eq!(log.listed_log_start(), Offset(if has_restarted { 400 } else { 0 }));
     }
 }
 

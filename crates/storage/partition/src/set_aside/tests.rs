@@ -82,7 +82,7 @@ impl Stage {
 
 #[test]
 fn only_records_that_may_have_been_committed_are_saved() {
-    let restart = |at| Truncation::RestartAt(Offset(at), ProducerTable::new(Offset(at)));
+    let restart = |at| Truncation::RestartAt(Offset(at), Offset(at).into(), ProducerTable::new(Offset(at)));
     for (truncation, high_watermark, clean_since, expected) in [
         (Truncation::To(Offset(2)), 3, 1, 2..6),
         (Truncation::To(Offset(2)), 2, 1, 0..0),

@@ -73,7 +73,7 @@ impl World {
         self.counts.truncations += u64::from(truncation.offset() < old_end);
         let kept = match truncation {
             Truncation::To(to) => to,
-            Truncation::RestartAt(at, _) => {
+            Truncation::RestartAt(at, ..) => {
                 self.counts.overtaken_followers += u64::from(at > old_end);
                 Offset(0)
             }

@@ -259,7 +259,8 @@ impl Core {
             reason,
         });
         self.classic.joined = topics;
-        // The join has its own connection. If it overtakes a heartbeat, the new generation refuses that heartbeat.
+        // JoinGroup has its own connection, and can overtake a pending heartbeat. Ignore that heartbeat's response, whose
+        // ILLEGAL_GENERATION would cost this member its partitions.
         self.classic.heartbeat = None;
         let asked = Some(self.send(now, self.coordinator.node(), call));
         self.classic.state = State::Joining { asked };

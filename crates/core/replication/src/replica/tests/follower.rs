@@ -221,7 +221,7 @@ fn a_log_that_begins_anew_at_its_own_start_keeps_its_producers() {
     stage.flushed(1, 5);
     let effects = stage.step(answered(number, diverged(4, 3)));
     assert!(
-        matches!(&effects[..], [Effect::RestartLog { at: Offset(3), producers }] if !producers.is_empty()),
+        matches!(&effects[..], [Effect::RestartLog { at: Offset(3), producers, .. }] if !producers.is_empty()),
         "{effects:?}"
     );
 }
@@ -410,6 +410,7 @@ fn a_log_that_begins_anew_knows_the_producers_of_what_was_deleted() {
     };
     let wanted = Effect::RestartLog {
         at: Offset(12),
+        log_start: LogStartOffset(12),
         producers: told.clone(),
     };
     assert_eq!(stage.step(answered(number, answer)), [wanted]);

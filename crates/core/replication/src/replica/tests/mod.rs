@@ -380,6 +380,7 @@ pub fn truncated(local_start: i64, log_end: i64) -> Event {
 pub fn restart(at: i64) -> Effect {
     Effect::RestartLog {
         at: Offset(at),
+        log_start: Offset(at).into(),
         producers: ProducerTable::new(Offset(at)),
     }
 }

@@ -56,7 +56,7 @@ fn answer_effects(stage: &mut Stage, effects: Vec<Effect>, luck: u8) -> Vec<Effe
                 log_end: to,
                 producers: Box::new(ProducerTable::new(to)),
             }),
-            Effect::RestartLog { at, producers } => Event::Truncated(event::Truncated {
+            Effect::RestartLog { at, producers, .. } => Event::Truncated(event::Truncated {
                 local_start: at.into(),
                 log_end: at,
                 producers: Box::new(producers),

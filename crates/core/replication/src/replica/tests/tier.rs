@@ -282,6 +282,23 @@ fn a_new_replica_knows_every_producer_and_epoch_of_the_bucket() {
 }
 
 #[test]
+fn a_follower_that_restarts_above_the_tiered_end_adopts_the_log_start_at_once() {
+    let (log_start, producers) = (LogStartOffset(120), ProducerTable::new(Offset(120)));
+    let recopy = SubscribeAnswer::Recopy {
+        log_start,
+        producers: producers.clone(),
+    };
+    for answer in [recopy, SubscribeAnswer::OutOfRange { log_start, producers }] {
+        let mut stage = tiered(tail(80, 120, &EPOCHS));
+        let (number, ..) = subscribed(&stage.follow(2, 5));
+        assert_eq!(stage.step(answered(number, answer)), [restart(120)]);
+        stage.step(truncated(120, 120));
+        assert_eq!(starts(&stage), (120, 120));
+        assert!(!stage.lead(6).contains(&Effect::LoadTierState));
+    }
+}
+
+#[test]
 fn a_follower_whose_log_start_is_the_tiered_end_restarts_only_once() {
     let mut stage = tiered(OpenedLog {
         log_start: LogStartOffset(100),

@@ -284,6 +284,7 @@ fn an_empty_log_adopts_the_open_transactions_of_the_leader() {
             Effect::RestartLog {
                 at: Offset(5),
                 producers,
+                ..
             } => Some(producers),
             _ => None,
         })
