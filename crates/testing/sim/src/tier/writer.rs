@@ -97,10 +97,12 @@ impl World {
                 .own
                 .log
                 .segment_parts(view.high_watermark, &mut Bookmark::default());
+            // A part has no bytes if a disk fault has hidden its position. The writer may still have a bookmark.
+            let at_most = |bytes| if bytes == 0 { here.own.log.size_bytes() } else { bytes };
             own.seen = Seen {
                 wall: own.seen.wall.max(self.wall(here.broker)),
                 high_watermark: view.high_watermark,
-                uncommitted_bytes: uncommitted.iter().map(|part| part.bytes).sum(),
+                uncommitted_bytes: uncommitted.iter().map(|part| at_most(part.bytes)).sum(),
             };
         }
         let policy = Arc::new(policy);
