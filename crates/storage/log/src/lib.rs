@@ -55,6 +55,7 @@ mod names;
 mod read;
 mod recovery;
 mod reopen;
+mod restart;
 mod resume;
 mod retention;
 mod salvage;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use klamm_types::Offset;
 
 use crate::disk::TEMPORARY_SUFFIX;
-use crate::segment_list;
+use crate::{restart, segment_list};
 
 pub(crate) const LOG: &str = ".log";
 pub(crate) const INDEX: &str = ".index";
@@ -49,7 +49,9 @@ pub(crate) fn path(dir: &Path, base: Offset, suffix: &str) -> PathBuf {
 }
 
 pub(crate) fn kind(name: &str) -> FileKind {
-    if name.ends_with(DELETED) || (name.ends_with(TEMPORARY_SUFFIX) && name != segment_list::FILE) {
+    if name.ends_with(DELETED)
+        || (name.ends_with(TEMPORARY_SUFFIX) && ![segment_list::FILE, restart::FILE].contains(&name))
+    {
         return FileKind::Leftover;
     }
     let Some((digits, _)) = name.split_once('.') else {

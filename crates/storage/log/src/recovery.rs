@@ -106,7 +106,14 @@ impl Log {
         let found = recovery.inventory(hint.log_start)?;
         recovery.find_resume_point(&found)?;
         recovery.read_segments(&found.bases, hint)?;
-        Ok(recovery.finish(found, hint)?)
+        let has_restart_intent = found.has_restart_intent;
+        let (mut log, recovery) = recovery.finish(found, hint)?;
+        if has_restart_intent && log.finish_restart()? {
+            let (disk, config) = (Arc::clone(&log.disk), log.config.clone());
+            drop((log, recovery));
+            return Log::open(disk, dir, config, hint);
+        }
+        Ok((log, recovery))
     }
 }
 

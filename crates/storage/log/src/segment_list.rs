@@ -9,7 +9,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::io;
 use std::ops::RangeBounds;
 use std::path::Path;
 use std::str::{FromStr, Split};
@@ -335,13 +334,7 @@ impl Log {
     /// Removes the file durably, before the log begins again at another offset.
     pub(crate) fn remove_list(&self) -> Result<(), DiskError> {
         *self.shared.list.lock() = ListFile::default();
-        let path = self.dir.join(FILE);
-        match self.disk.remove_file(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed
-                .and_then(|()| self.disk.sync_dir(&self.dir))
-                .map_err(DiskError::at("removing", &path)),
-        }
+        self.remove_durably(FILE)
     }
 
     /// Writes the list again if its file is lost or damaged. Waits for the disk.

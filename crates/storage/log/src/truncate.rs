@@ -1,4 +1,4 @@
-//! Truncates a log, restarts it empty, and closes it.
+//! Truncates a log, and closes it.
 //!
 //! These operations are rare. They wait for the disk and are durable when they return. Before a log is truncated below
 //! its recovery point, a lower one must be stored durably; otherwise a power cut in between looks like damage.
@@ -11,9 +11,9 @@ use klamm_types::Offset;
 use crate::compaction::progress;
 use crate::damage::Severity;
 use crate::disk::{Disk, is_unreadable, remove_if_present};
-use crate::epochs::{EPOCHS_FILE, save_epochs};
+use crate::epochs::save_epochs;
 use crate::error::{ChangeError, DiskError, Failure};
-use crate::files::{Part, SegmentFiles, disk_error};
+use crate::files::{Part, disk_error};
 use crate::log::Log;
 use crate::names;
 use crate::read::{hint, locate};
@@ -111,13 +111,13 @@ impl Log {
         Ok(())
     }
 
-    fn remove_segment(&self, base: Offset) -> Result<(), DiskError> {
+    pub(crate) fn remove_segment(&self, base: Offset) -> Result<(), DiskError> {
         self.shared.directory_changed();
         remove_segment_files(&*self.disk, &self.dir, base)
     }
 
     /// Removes the epochs and snapshots above the new log end.
-    fn forget_above(&mut self, end: Offset) -> Result<(), DiskError> {
+    pub(crate) fn forget_above(&mut self, end: Offset) -> Result<(), DiskError> {
         self.epochs.truncate_from(end);
         while let Some(&offset) = self.snapshots.last()
             && offset > end
@@ -127,77 +127,6 @@ impl Log {
             self.snapshots.pop();
         }
         Ok(())
-    }
-
-    /// Removes everything and begins again, empty, at `offset`: for a follower whose leader has nothing older, and for
-    /// a damaged replica that is copied again. Durable when it returns. A power cut in between may leave an empty log
-    /// at offset 0 or some of the old segments.
-    ///
-    /// The stored recovery point MUST already be 0 or absent.
-    ///
-    /// # Errors
-    /// After a disk error the log has failed until it is opened again.
-    pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), ChangeError> {
-        self.restart_with_producers(offset, Offset(0), None)
-    }
-
-    /// Like [`Log::truncate_fully_and_start_at`], with a snapshot of the producers below `offset`. The snapshot is
-    /// durable before the new segment exists, because a log without it would forget open transactions. So is
-    /// `log_start`, which the first segment of a tiered log does not show.
-    ///
-    /// # Errors
-    /// After a disk error the log has failed until it is opened again.
-    pub fn restart_with_producers(
-        &mut self,
-        offset: Offset,
-        log_start: Offset,
-        snapshot: Option<&[u8]>,
-    ) -> Result<(), ChangeError> {
-        if self.failure() == Some(Failure::Flush) {
-            return Err(ChangeError::Failed(Failure::Flush));
-        }
-        let shared = self.shared.clone();
-        let _guard = shared.lock_syncs();
-        shared.next_revision();
-        self.start_again(offset, log_start, snapshot)
-            .inspect_err(|_| shared.fail_truncation(Offset(0)))?;
-        shared.mend();
-        Ok(())
-    }
-
-    fn start_again(&mut self, offset: Offset, log_start: Offset, snapshot: Option<&[u8]>) -> Result<(), DiskError> {
-        self.forget_resume_point_above(Offset::NONE)?;
-        progress::remove(&*self.disk, &self.dir)?;
-        self.remove_list()?;
-        self.first_snapshot = Severity::Intact;
-        self.remove_tiered_epochs()?;
-        self.tail.clear();
-        self.forget_above(Offset::NONE)?;
-        let path = self.dir.join(EPOCHS_FILE);
-        remove_if_present(&*self.disk, &path).map_err(DiskError::at("removing", &path))?;
-        self.shared.directory_changed();
-        let ours = self.segments.iter().map(|segment| segment.base);
-        // The newest segments first, so that a power cut leaves a log without gaps.
-        let bases: Vec<Offset> = ours.chain(std::mem::take(&mut self.beyond_damage)).collect();
-        for base in bases.into_iter().rev() {
-            self.remove_segment(base)?;
-            self.shared.sync_dir(&*self.disk, &self.dir)?;
-        }
-        if let Some(bytes) = snapshot {
-            self.store_snapshot_durably(offset, bytes)?;
-        }
-        self.store_list(|list| list.log_start = log_start)?;
-        let files = SegmentFiles::new(self.disk.clone(), self.dir.clone(), offset);
-        self.segments = vec![Segment::create(files)?];
-        self.aborted.clear();
-        self.shared.directory_changed();
-        self.shared.sync_dir(&*self.disk, &self.dir)?;
-        (self.log_start, self.flushed, self.compacted_to) = (offset, offset, offset);
-        self.journalled = offset;
-        self.store_list(|list| {
-            list.first_base = offset;
-            list.has_first_snapshot = snapshot.is_some();
-        })
     }
 
     /// Makes batches, indexes and epochs durable, which saves work at the next start. Returns the recovery point to

@@ -10,6 +10,7 @@ use crate::compaction::{join, progress};
 use crate::disk::EntryKind;
 use crate::error::DiskError;
 use crate::names::{self, FileKind};
+use crate::restart;
 use crate::resume::{self, ByKind, Newest, ResumeKind};
 use crate::segment_list::{self, SegmentList};
 use crate::snapshots::adopt_staged;
@@ -22,6 +23,7 @@ pub(super) struct Inventory {
     pub aborted: Vec<Offset>,
     /// The segment list exists, but cannot vouch for those indexes.
     pub has_damaged_list: bool,
+    pub has_restart_intent: bool,
     pub snapshots: Vec<Offset>,
     has_compacted_offset: bool,
     has_recopy_offset: bool,
@@ -87,6 +89,7 @@ impl Opening {
             bases,
             aborted,
             has_damaged_list: has(segment_list::FILE) && self.list.is_none(),
+            has_restart_intent: has(restart::FILE),
             snapshots,
             has_compacted_offset: has(progress::FILE),
             has_recopy_offset: has(recopy::FILE),

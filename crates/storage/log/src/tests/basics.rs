@@ -323,6 +323,36 @@ fn a_log_never_restarts_without_its_producers_and_its_log_start() {
 }
 
 #[test]
+fn interruptions_never_leave_a_log_below_the_offset_of_its_restart() {
+    for (at, first_cut) in [5, 6]
+        .map(Offset)
+        .into_iter()
+        .flat_map(|at| (0..90).map(move |cut| (at, cut)))
+    {
+        for second_cut in (0..70).step_by(3) {
+            let disk = SimDisk::new();
+            let (mut log, _) = open(&disk);
+            append_some(&mut log, 1, 6, 230);
+            log.flush().unwrap();
+            disk.inject(Fault::power_cut_after(first_cut));
+            let _ = log.restart_with_producers(at, at, Some(b"state"));
+            disk.take_faults();
+            disk.crash(&mut |_| 0);
+            disk.inject(Fault::power_cut_after(second_cut));
+            let _ = Log::open(Arc::new(disk.clone()), &dir(), config(), unclean(0));
+            disk.take_faults();
+            disk.crash(&mut |_| 0);
+            let (log, recovery) = open_with(&disk, config(), unclean(0));
+            assert!(log.log_end_offset() >= at, "cuts {first_cut} and {second_cut}");
+            let has_restarted = log.log_start_offset() == at;
+            assert_eq!(recovery.producer_snapshot.is_some(), has_restarted);
+            assert_eq!(log.listed_log_start() == at, has_restarted);
+            assert!(disk.file_size(&dir().join(crate::restart::FILE)).is_none());
+        }
+    }
+}
+
+#[test]
 fn idle_logs_have_no_open_files() {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk);

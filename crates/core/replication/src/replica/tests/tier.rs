@@ -342,8 +342,8 @@ fn a_follower_adopts_a_log_start_inside_its_first_batch_after_each_restart() {
     let (number, ..) = subscribed(&stage.follow(2, 5));
     stage.step(answered(number, SubscribeAnswer::OutOfRange { log_start, producers }));
     let (number, ..) = subscribed(&stage.step(truncated(1, 1)));
-    assert!(stage.step(answered(number, accepted.clone())).contains(&advance));
-    stage.step(Event::LogStartAdvanced { log_start });
+    assert_eq!(starts(&stage), (1, 1));
+    stage.step(answered(number, accepted.clone()));
     assert!(stage.step(push(number)).contains(&restart(0)));
     let (number, ..) = subscribed(&stage.step(truncated(0, 0)));
     stage.step(answered(number, accepted));
