@@ -264,6 +264,8 @@ impl Checks<'_> {
         let deleted = match pointer {
             // The leader has not committed that log start yet.
             Some(pointer) if local_start > pointer.tiered_end && local_start <= ledger.front.deletable() => local_start,
+            // The bucket has the outcomes of its transactions, even if an unclean election has lost their markers.
+            Some(pointer) if self.transactions.observer.may_hang(here.partition) => local_start.min(pointer.tiered_end),
             Some(pointer) => local_start.min(pointer.log_start.into()),
             None => Offset(0),
         };

@@ -387,7 +387,11 @@ impl World {
             {
                 self.begin_anew(client);
             }
-            Err(ErrorCode::InvalidProducerEpoch) if self.checks().has_lost_seal(partition) => self.begin_anew(client),
+            Err(ErrorCode::InvalidProducerEpoch | ErrorCode::OutOfOrderSequenceNumber)
+                if self.checks().has_lost_seal(partition) =>
+            {
+                self.begin_anew(client)
+            }
             Err(_) => self.repeat(client),
         }
     }
