@@ -329,9 +329,12 @@ impl LogState {
     /// The end of the records that readers of committed records may get (exclusive): the high watermark, or the first
     /// record of the oldest transaction whose end is not committed.
     pub fn last_stable_offset(&self) -> Offset {
+        self.decided_end().max(self.log_start.into())
+    }
+
+    pub fn decided_end(&self) -> Offset {
         let committed = Offset::from(self.high_watermark);
-        let unstable = self.producers.first_unstable().unwrap_or(committed);
-        committed.min(unstable).max(self.log_start.into())
+        committed.min(self.producers.first_unstable().unwrap_or(committed))
     }
 
     /// Issues the next truncation or flush. Called once at the end of each step.

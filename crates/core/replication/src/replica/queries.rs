@@ -125,6 +125,11 @@ impl Replica {
             .max(self.log.log_start.into())
     }
 
+    /// Every transaction below this offset has ended. Unlike the last stable offset, it may lie below the log start.
+    pub fn decided_end(&self) -> Offset {
+        self.last_stable_offset().min(self.log.decided_end())
+    }
+
     pub fn log_start(&self) -> LogStartOffset {
         self.log.log_start
     }

@@ -151,7 +151,7 @@ fn prepare(replica: &Replica, log: &Log, now: Now) -> Option<CompactionJob> {
         return None;
     }
     // Nobody knows yet whether the records of an open transaction are committed.
-    let job = log.start_compaction(now.wall, HighWatermark::from(replica.last_stable_offset()))?;
+    let job = log.start_compaction(now.wall, HighWatermark::from(replica.decided_end()))?;
     Some(job.keeping_tombstones_from(replica.tombstones_needed_from(now.moment, retention)))
 }
 

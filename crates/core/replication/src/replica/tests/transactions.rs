@@ -254,6 +254,21 @@ fn late_markers_and_old_producers_are_refused() {
 /// Found by simulation: an unclean election removed a marker, and the follower had already deleted the transaction's
 /// records. Its last stable offset passed the transaction, which was open again.
 #[test]
+fn a_transaction_stays_undecided_after_its_records_are_deleted() {
+    let mut producers = ProducerTable::default();
+    producers.replay(&producers::tests::in_transaction(7, 0, 0, 3), Timestamp(0));
+    let stage = Stage::open(OpenedLog {
+        log_start: LogStartOffset(4),
+        log_end: Offset(4),
+        flushed: Offset(4),
+        producers,
+        ..OpenedLog::default()
+    });
+    assert_eq!(stage.replica.last_stable_offset(), Offset(4));
+    assert_eq!(stage.replica.decided_end(), Offset(3));
+}
+
+#[test]
 fn an_empty_log_adopts_the_open_transactions_of_the_leader() {
     let table = |batches: &[Batch]| {
         let mut table = ProducerTable::default();
