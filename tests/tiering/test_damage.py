@@ -15,6 +15,7 @@ from backups import (
     restart,
     restored,
     save_metadata,
+    start_with_recovered_quorum,
     status,
     tiered_objects,
     transactional,
@@ -136,15 +137,22 @@ def test_a_running_cluster_rebuilds_its_manifests_and_markers(node, bucket):
     assert check(node, bucket) == 0
 
 
-def test_a_quorum_recovery_rebuilds_a_missing_manifest(node, bucket, tmp_path):
+@pytest.mark.parametrize("keeps_first", [False, True], ids=["all-lost", "first-survives"])
+def test_a_quorum_recovery_rebuilds_a_missing_manifest(node, bucket, tmp_path, keeps_first):
     create(node, "orders")
     save_metadata(node, tmp_path / "metadata")
+    until("the first manifest exists", lambda: any(bucket.glob("*/*/0/*.manifest")))
+    first = max(bucket.glob("*/*/0/*.manifest"))
+    content = first.read_bytes()
     write(node, "orders", range(3000))
     wait_until_uploaded(node, "orders")
     wait_until_tiered(node, "orders")
+    node.stop(1)
     for path in bucket.glob("*/*/0/*.manifest"):
-        path.unlink(missing_ok=True)
-    recover_quorum(node, tmp_path / "metadata")
+        path.unlink()
+    if keeps_first:
+        first.write_bytes(content)
+    start_with_recovered_quorum(node, tmp_path / "metadata")
     write(node, "orders", range(3000, 3100))
     assert read(node, "orders") == list(range(3100))
 

@@ -110,6 +110,9 @@ pub(crate) fn manifests<'a>(keys: impl IntoIterator<Item = &'a str>) -> Vec<&'a 
     ranked.into_iter().map(|(_, _, key)| key).collect()
 }
 
+/// The random part in the key of a manifest that an adoption has rebuilt.
+const REBUILT: u64 = 0;
+
 /// The manifest to adopt among the keys of one folder. A writer stores a manifest before any records, so a folder that
 /// has only records has lost its manifest. The result is then a new key, under which that manifest is rebuilt.
 ///
@@ -126,7 +129,22 @@ pub fn adoptable_manifest<'a>(keys: impl Iterator<Item = &'a str> + Clone, local
     });
     objects.clone().find(|&(_, base, _)| base <= local_start)?;
     let (epoch, _, key) = objects.max()?;
-    Some(PartitionPrefix::of(key)?.key(KeyName::Manifest { epoch, sequence: 0 }, 0))
+    Some(PartitionPrefix::of(key)?.key(KeyName::Manifest { epoch, sequence: 0 }, REBUILT))
+}
+
+/// The key for a manifest that outranks all manifests of this folder, and that must reach `end`. `None` if no object
+/// has the record before `end`, or if the newest manifest is itself the result of such a rebuild.
+pub(crate) fn successor_manifest<'a>(keys: impl Iterator<Item = &'a str> + Clone, end: Offset) -> Option<Arc<str>> {
+    let newest = newest_manifest(keys.clone()).filter(|key| random_of(key) != Some(REBUILT))?;
+    let KeyName::Manifest { sequence, .. } = KeyName::parse(newest)? else {
+        return None;
+    };
+    let names = keys.filter_map(KeyName::parse);
+    names
+        .clone()
+        .find(|name| matches!(*name, KeyName::Data { base, end: above, .. } if base < end && end <= above))?;
+    let (epoch, sequence) = (names.map(KeyName::epoch).max()?, sequence.checked_add(1)?);
+    Some(PartitionPrefix::of(newest)?.key(KeyName::Manifest { epoch, sequence }, REBUILT))
 }
 
 /// Whether a key from a bucket's contents stays inside that bucket's prefix.

@@ -2,6 +2,7 @@
 //!
 //! These functions only read. They wait for nothing but their [`Objects`], so they need no runtime.
 
+mod evidence;
 mod rebuild;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use klamm_types::{Offset, Timestamp, TopicPartition, Uuid};
 
 pub use crate::writer::StoreError;
 use crate::{Address, FormatError, Listing, Manifest, Mark, ObjectEntry, Page, PartitionPrefix};
+pub use evidence::Evidence;
 pub use rebuild::rebuild;
 
 /// The length of a full page of [`Objects::list`].
@@ -86,8 +88,11 @@ pub async fn adoptable(
     store: &dyn Objects,
     order: &[Uuid],
     partition: TopicPartition,
-    local_start: Offset,
+    evidence: &Evidence,
 ) -> Result<Option<Arc<str>>, StoreError> {
+    if evidence.missing_manifest.is_some() {
+        return Ok(evidence.missing_manifest.clone());
+    }
     for &generation in order {
         let listed = list(
             store,
@@ -96,7 +101,7 @@ pub async fn adoptable(
         )
         .await?;
         let keys = listed.iter().map(|object| object.key.as_str());
-        if let Some(key) = crate::keys::adoptable_manifest(keys, local_start) {
+        if let Some(key) = crate::keys::adoptable_manifest(keys, evidence.local.start) {
             return Ok(Some(key));
         }
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use klamm_types::{EpochStarts, Offset, TopicPartition};
 
-use super::{Extent, Listed, Objects, StoreError, found, list_partition, load, manifest};
+use super::{Evidence, Extent, Listed, Objects, StoreError, found, list_partition, load, manifest};
 use crate::keys::{generation_of, random_of};
 use crate::{Address, KeyName, Listing, Manifest, ObjectEntry, Page, TopicDescription};
 
@@ -24,7 +24,7 @@ enum Candidate {
     Unlisted(Offset, Listed),
 }
 
-/// A manifest without pages for the `wanted` offsets, or else for as many as the objects cover up to the last one.
+/// A manifest without pages for the `wanted` offsets, or else for as many as the objects cover and `evidence` allows.
 /// It builds on `known`, on the newest intact manifest, or on the list of the inherited objects.
 ///
 /// # Errors
@@ -34,6 +34,7 @@ pub async fn rebuild(
     partition: TopicPartition,
     wanted: Option<Range<Offset>>,
     mut known: Option<Manifest>,
+    evidence: &Evidence,
 ) -> Result<Manifest, StoreError> {
     let mut listed = list_partition(store, partition).await?;
     // A name begins with the leader epoch.
@@ -56,17 +57,19 @@ pub async fn rebuild(
     for entry in inherited {
         by_end.entry(entry.end).or_insert(Candidate::Described(entry));
     }
-    let last = by_end.last_key_value().map_or(rebuilt.log_start, |(&end, _)| end);
+    // The successor of an intact manifest must keep that manifest's records, even if a later object is lost too.
+    let kept_start =
+        Some(rebuilt.log_start).filter(|&start| evidence.missing_manifest.is_some() && start < rebuilt.end);
+    let last = last_end(&by_end, evidence, kept_start)
+        .unwrap_or_default()
+        .max(rebuilt.log_start);
     let range = wanted.clone().unwrap_or(rebuilt.log_start..last);
     let mut chain = Vec::new();
     let mut start = range.end;
     while start > range.start
         && let Some(candidate) = by_end.remove(&start)
     {
-        start = match &candidate {
-            Candidate::Described(entry) => entry.base,
-            Candidate::Unlisted(base, _) => *base,
-        };
+        start = candidate.base();
         chain.push(candidate);
     }
     if start > range.start && wanted.is_some() {
@@ -98,6 +101,26 @@ pub async fn rebuild(
     }
     rebuilt.validate().map_err(StoreError::format("the rebuilt manifest"))?;
     Ok(rebuilt)
+}
+
+/// The end of a rebuilt list. Two kinds of uncommitted uploads must not decide that end: one of an abandoned history,
+/// and one that has overtaken a failed upload, because the list would then begin above the gap.
+fn last_end(by_end: &BTreeMap<Offset, Candidate>, evidence: &Evidence, kept_start: Option<Offset>) -> Option<Offset> {
+    let mut chain_starts = BTreeMap::new();
+    for (&end, candidate) in by_end {
+        let base = candidate.base();
+        chain_starts.insert(end, chain_starts.get(&base).copied().unwrap_or(base));
+    }
+    let is_fit = |end: &Offset| match &by_end[end] {
+        _ if kept_start.is_some_and(|start| chain_starts[end] > start) => false,
+        Candidate::Described(_) => true,
+        Candidate::Unlisted(_, object) => {
+            let is_abandoned =
+                KeyName::parse(&object.key).is_some_and(|name| evidence.is_abandoned(name.epoch(), *end));
+            !is_abandoned && !evidence.can_replace(chain_starts[end]..*end)
+        }
+    };
+    by_end.keys().copied().rfind(is_fit)
 }
 
 async fn newest_intact(
@@ -155,6 +178,13 @@ async fn candidates(
 }
 
 impl Candidate {
+    fn base(&self) -> Offset {
+        match self {
+            Candidate::Described(entry) => entry.base,
+            Candidate::Unlisted(base, _) => *base,
+        }
+    }
+
     /// Whether a later generation has uploaded these offsets anew, so that `entry` may be of an abandoned history.
     fn supersedes(&self, entry: &ObjectEntry) -> bool {
         let key = match self {
@@ -192,4 +222,70 @@ async fn describe(
         .into_iter()
         .collect();
     Ok(entry)
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_types::{LeaderEpoch, Timestamp};
+
+    use super::*;
+
+    /// Each object has a writer's epoch, a base and an end.
+    fn last(objects: &[(i32, i64, i64)], evidence: &Evidence) -> i64 {
+        let candidate = |&(epoch, base, end)| {
+            let (epoch, base, end) = (LeaderEpoch(epoch), Offset(base), Offset(end));
+            let object = Listed {
+                key: KeyName::Data { epoch, base, end }.with(1),
+                size: 1,
+                modified: Timestamp(0),
+            };
+            (end, Candidate::Unlisted(base, object))
+        };
+        let kept_start = evidence.missing_manifest.as_ref().map(|_| Offset(0));
+        last_end(&objects.iter().map(candidate).collect(), evidence, kept_start)
+            .unwrap()
+            .0
+    }
+
+    #[test]
+    fn the_log_or_the_pointer_reveals_an_abandoned_object() {
+        let objects = [(1, 0, 10), (1, 10, 20), (2, 10, 15)];
+        let log = Evidence {
+            epochs: [(LeaderEpoch(1), Offset(0)), (LeaderEpoch(2), Offset(10))]
+                .into_iter()
+                .collect(),
+            ..Evidence::default()
+        };
+        let pointer = Evidence {
+            tiered_end: Offset(15),
+            pointer_epoch: Some(LeaderEpoch(2)),
+            ..Evidence::default()
+        };
+        assert_eq!([last(&objects, &log), last(&objects, &pointer)], [15, 15]);
+        assert_eq!(last(&objects[..2], &log), 10);
+        assert_eq!(last(&objects, &Evidence::default()), 20);
+    }
+
+    #[test]
+    fn objects_above_a_gap_are_left_out_if_the_leader_has_their_records_or_a_manifest_lists_earlier_ones() {
+        let objects = [(1, 0, 10), (1, 10, 20), (1, 30, 40), (1, 40, 50)];
+        for (start, end, expected) in [(10, 50, 20), (20, 60, 20), (30, 60, 50), (0, 0, 50)] {
+            let evidence = Evidence {
+                local: Offset(start)..Offset(end),
+                ..Evidence::default()
+            };
+            assert_eq!(last(&objects, &evidence), expected, "{start}..{end}");
+            let missing_manifest = Some("successor".into());
+            assert_eq!(
+                last(
+                    &objects,
+                    &Evidence {
+                        missing_manifest,
+                        ..evidence
+                    }
+                ),
+                20
+            );
+        }
+    }
 }

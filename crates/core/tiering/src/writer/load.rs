@@ -5,6 +5,8 @@
 //!
 //! An unclean election can lose such records, and the elected leader then writes new records at the same offsets. A
 //! manifest that lists the lost records is *abandoned*. An adoption prefers an older manifest to an abandoned one.
+//!
+//! If the newest manifest lacks records that are known to be tiered, a later manifest is lost, and must be rebuilt first.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,8 +17,9 @@ use klamm_types::{LeaderEpoch, Offset, Uuid};
 use super::Writer;
 use super::event::{LogView, StoreError, StoreReply, StoreRequest};
 use super::lane::{self, Lane};
-use crate::format::keys::{adoptable_manifest, manifests};
+use crate::format::keys::{adoptable_manifest, manifests, successor_manifest};
 use crate::format::{Address, KeyName, Manifest, Page, PageEntry, PartitionPrefix};
+use crate::survey::Evidence;
 
 #[derive(Debug)]
 pub(super) struct Loader {
@@ -37,6 +40,9 @@ struct Adoption {
     /// The manifests to try if `found` is abandoned: the older ones, and then the newest again. That last resort makes
     /// the replicas set the conflicting records aside, whereas an empty tier would delete all tiered records.
     fallbacks: VecDeque<Arc<str>>,
+    /// The key under which a later manifest than the newest one could be rebuilt.
+    successor: Option<Arc<str>>,
+    lacks_successor: bool,
     /// The list of the inherited objects is lost. Committing the stale pointer makes the next writer report that loss.
     keeps_pointer: bool,
 }
@@ -98,6 +104,31 @@ impl Loader {
 }
 
 impl Writer {
+    /// What the pointer and the log at the last tick reveal about the tier.
+    pub fn evidence(&self) -> Evidence {
+        let adoption = self
+            .loader
+            .adoption
+            .as_ref()
+            .filter(|adoption| adoption.lacks_successor);
+        let mut evidence = Evidence {
+            missing_manifest: adoption.and_then(|adoption| adoption.successor.clone()),
+            ..Evidence::default()
+        };
+        if self.pointer.log_start < self.pointer.end {
+            (evidence.tiered_end, evidence.pointer_epoch) = (self.pointer.end, Some(self.pointer.last_epoch));
+        }
+        if let Some(log) = &self.log {
+            evidence.local = log.local_start..log.segments.last().map_or(log.high_watermark, |last| last.end);
+            evidence.epochs = log.epochs.clone();
+            // Above the log start, a disk frees only tiered records.
+            if log.log_start < log.local_start {
+                evidence.tiered_end = evidence.tiered_end.max(log.local_start);
+            }
+        }
+        evidence
+    }
+
     pub(super) fn load(&mut self) {
         match self.manifest.clone() {
             Some(manifest) => self.load_pages(&manifest),
@@ -177,6 +208,24 @@ impl Writer {
         is_unfit && adoption.fall_back()
     }
 
+    /// Reports a loss if an adoption has found only the predecessor of the last committed manifest.
+    fn require_latest(&mut self, manifest: Manifest) -> Result<Manifest, StoreError> {
+        let tiered_end = self.evidence().tiered_end;
+        let Some(adoption) = &mut self.loader.adoption else {
+            return Ok(manifest);
+        };
+        adoption.lacks_successor =
+            manifest.end < tiered_end && adoption.successor.is_some() && !adoption.has_fallen_back();
+        if adoption.lacks_successor {
+            return Err(StoreError::Lost(format!(
+                "the manifest for offsets {} to {} is missing",
+                manifest.end,
+                tiered_end.0 - 1
+            )));
+        }
+        Ok(manifest)
+    }
+
     pub(super) fn on_loaded(&mut self, result: Result<StoreReply, StoreError>) {
         if self.adoption_lacks_log() {
             return;
@@ -188,7 +237,7 @@ impl Writer {
         if self.passes_over(&key, &loaded) {
             return;
         }
-        match loaded {
+        match loaded.and_then(|manifest| self.require_latest(manifest)) {
             Ok(mut manifest) if self.is_expected(&manifest) => {
                 // The recovered metadata do not know this generation, so its objects count as inherited.
                 if !self.is_own(&Address::own(key)) {
@@ -221,14 +270,15 @@ impl Writer {
     }
 
     fn on_generation_listed(&mut self, result: Result<StoreReply, StoreError>) {
-        let local_start = self.local_start();
+        let evidence = self.evidence();
         let Some(adoption) = &mut self.loader.adoption else {
             return;
         };
         match result.map(lane::keys) {
             Ok(keys) => {
                 let keys = keys.iter().map(String::as_str);
-                adoption.found = adoptable_manifest(keys.clone(), local_start);
+                adoption.found = adoptable_manifest(keys.clone(), evidence.local.start);
+                adoption.successor = successor_manifest(keys.clone(), evidence.tiered_end);
                 let older = manifests(keys).into_iter().rev().skip(1).map(Arc::from);
                 adoption.fallbacks = older.chain(adoption.found.clone()).collect();
                 if adoption.found.is_none() {

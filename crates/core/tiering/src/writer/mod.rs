@@ -132,11 +132,6 @@ impl Writer {
         }
     }
 
-    /// The first offset on the leader's disk at the last tick, or 0 if the log was not available.
-    pub fn local_start(&self) -> Offset {
-        self.log.as_ref().map_or(Offset(0), |log| log.local_start)
-    }
-
     /// The committed manifest, once it is loaded.
     pub fn manifest(&self) -> Option<&Manifest> {
         self.manifest.as_deref()

@@ -175,7 +175,7 @@ impl Cluster {
                 store,
                 &self.adoption_order(around)?,
                 partition,
-                writer.local_start(),
+                &writer.evidence(),
             ))?,
         };
         let Some(key) = key else { return Ok(false) };
@@ -194,6 +194,7 @@ impl Cluster {
             partition,
             wanted,
             writer.manifest().cloned(),
+            &writer.evidence(),
         )))?
         else {
             around.ledger.unrepairable.insert(self.number);

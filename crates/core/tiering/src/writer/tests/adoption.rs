@@ -67,6 +67,27 @@ fn an_adoption_asks_for_a_missing_manifest_unless_only_the_rest_of_a_purge_exist
 }
 
 #[test]
+fn an_adoption_asks_for_a_missing_manifest_if_the_pointer_or_the_log_proves_a_later_end() {
+    for (has_pointer, local_start, is_lost) in [(true, 0, true), (false, 40, true), (false, 30, false)] {
+        let (mut world, mut leader) = tiered(30);
+        let older = world.store.clone();
+        world.append(10);
+        world.run(&mut leader, SETTLE);
+        world.store.retain(|key, _| !key.ends_with(".manifest"));
+        world.store.extend(older);
+        world.local_start = Offset(local_start);
+        if !has_pointer {
+            world.pointer = Pointer::default();
+        }
+        let mut leader = recover(&mut world);
+        world.run(&mut leader, 5);
+        assert_eq!((leader.writer.take_doubt(), world.awaits_adoption), (is_lost, is_lost));
+        assert_eq!(leader.writer.evidence().missing_manifest.is_some(), is_lost);
+        assert!(is_lost || world.tier() == (0..40));
+    }
+}
+
+#[test]
 fn a_manifest_that_an_unclean_election_has_abandoned_is_only_the_last_resort() {
     for (rewritten, is_older_damaged, end) in [(0, false, 40), (1, false, 30), (20, false, 30), (1, true, 40)] {
         let (mut world, mut deposed) = tiered(30);

@@ -1,0 +1,33 @@
+//! What a leader knows about its tier after a quorum recovery, from its own log and from the stale pointer.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use klamm_types::{EpochStarts, LeaderEpoch, Offset};
+
+/// Guides the search for a manifest, and its rebuild. The default knows nothing.
+#[derive(Clone, Debug, Default)]
+pub struct Evidence {
+    /// The offsets on the leader's disk.
+    pub local: Range<Offset>,
+    /// The leader epochs of the log, including those of its tiered records.
+    pub epochs: EpochStarts,
+    /// A committed manifest has reached this offset.
+    pub tiered_end: Offset,
+    /// The leader epoch of the stale pointer's last record.
+    pub pointer_epoch: Option<LeaderEpoch>,
+    /// The key for a rebuilt manifest, if the newest surviving manifest ends below `tiered_end`.
+    pub missing_manifest: Option<Arc<str>>,
+}
+
+impl Evidence {
+    /// Whether a leader after an object's writer has written below the object's end, after an unclean election.
+    pub(super) fn is_abandoned(&self, written_in: LeaderEpoch, end: Offset) -> bool {
+        end > self.tiered_end && Some(self.epochs.before(end)).max(self.pointer_epoch) > Some(written_in)
+    }
+
+    /// Whether the leader can upload these offsets again, and also has the record before them.
+    pub(super) fn can_replace(&self, offsets: Range<Offset>) -> bool {
+        self.local.start < offsets.start && offsets.end <= self.local.end
+    }
+}
