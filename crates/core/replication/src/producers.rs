@@ -375,12 +375,14 @@ impl ProducerTable {
         table.producer_ids_max = self.producer_ids_max;
         let newest_first = self.by_last_seen.iter().rev().map(|&(_, producer)| producer);
         let is_below = |entry: &ProducerEntry| entry.batches.front().is_none_or(|oldest| oldest.last_offset < at);
-        let others = newest_first.filter(|id| self.producers.get(id).is_some_and(is_below));
+        let others = self.transactions.open_from(at).chain(newest_first);
+        let others = others.filter(|id| self.producers.get(id).is_some_and(is_below));
         for producer in self.transactions.open_below(at).chain(others.take(count)) {
             let Some(mut entry) = self.producers.get(&producer).cloned() else {
                 continue;
             };
             entry.batches.retain(|batch| batch.last_offset < at);
+            entry.transaction_start = entry.transaction_start.filter(|&first| first < at);
             table.put(producer, entry);
         }
         for open in self.transactions.revocable_across(at) {

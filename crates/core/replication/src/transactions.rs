@@ -121,6 +121,12 @@ impl Transactions {
         open.map(|&(_, producer)| producer)
     }
 
+    /// The producers whose transactions began at or above this offset.
+    pub fn open_from(&self, at: Offset) -> impl Iterator<Item = ProducerId> {
+        let open = self.open.iter().skip_while(move |&&(first, _)| first < at);
+        open.map(|&(_, producer)| producer)
+    }
+
     pub fn ended(&self) -> impl ExactSizeIterator<Item = Ended> {
         self.ended.iter().copied()
     }
