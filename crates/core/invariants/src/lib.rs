@@ -90,7 +90,7 @@ invariants! {
     18 Progress "progress" "Once the faults stop, the cluster recovers fully within a bounded time."
     19 TransactionWhole "transaction-whole" "A transaction commits in all of its partitions or in none."
     20 FencedStayOut "fenced-stay-out" "No write from a fenced producer is committed after it was fenced."
-    21 StableOffset "stable-offset" "The last stable offset never advances past an open transaction. In a mirror, and after an unclean election has removed its marker, a transaction counts from its first batch that is not deleted."
+    21 StableOffset "stable-offset" "The last stable offset never advances past an open transaction. In a mirror, and after an unclean election has removed its marker, a transaction counts from its first batch that is neither deleted nor only in the bucket."
     22 OffsetsWithTransaction "offsets-with-transaction" "Offsets sent in a transaction take effect if and only if the transaction commits."
     23 CopiesKept "copies-kept" "A replica is removed or deleted only if at least the minimum number of other replicas have every committed record."
     24 SameOffsets "same-offsets" "A mirror has the source's records at the source's offsets, and never mixes two histories of the source's log. It skips only records that the source has deleted, and reports them."

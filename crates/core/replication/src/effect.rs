@@ -135,6 +135,15 @@ pub enum Role {
     Stopped,
 }
 
+/// The state with which an empty log begins.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestartLog {
+    pub at: Offset,
+    /// At most `at`. It MUST be durable before the new log is.
+    pub log_start: LogStartOffset,
+    pub producers: ProducerTable,
+}
+
 /// Flush everything written so far, at least up to `up_to`. At most one flush is pending at a time. Nothing waits for a
 /// flush on [`Lane::CatchUp`], so it may be delayed to leave the disk to others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -270,13 +279,8 @@ pub enum Effect {
     Truncate {
         to: Offset,
     },
-    /// Delete the whole log durably and begin an empty one at `at`, with this producer state.
-    RestartLog {
-        at: Offset,
-        /// At most `at`. It MUST be durable before the new log is.
-        log_start: LogStartOffset,
-        producers: ProducerTable,
-    },
+    /// Delete the whole log durably and begin an empty one.
+    RestartLog(RestartLog),
     /// Like [`Effect::RestartLog`], at the tiered end. The leader epochs are stored too.
     RestartAtTier(Box<TierStart>),
     /// Read the state at the tiered end of the newest pointer from the bucket. Answered by

@@ -350,11 +350,11 @@ impl LogState {
                     let producers = std::mem::take(&mut self.inherited);
                     effects.push(match (truncation, self.inherited_epochs.clone()) {
                         (Truncation::To(to), _) => Effect::Truncate { to },
-                        (Truncation::RestartAt(at), None) => Effect::RestartLog {
+                        (Truncation::RestartAt(at), None) => Effect::RestartLog(effect::RestartLog {
                             at,
                             log_start: self.log_start_after_truncation(at),
                             producers,
-                        },
+                        }),
                         (Truncation::RestartAt(_), Some(epochs)) => {
                             Effect::RestartAtTier(Box::new(TierStart { epochs, producers }))
                         }

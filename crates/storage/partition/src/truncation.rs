@@ -1,6 +1,7 @@
 //! Truncates a log, as the replication core orders it after an election.
 
 use klamm_log::{ChangeError, DiskError, Log, ReadError};
+use klamm_replication::effect::RestartLog;
 use klamm_replication::{Event, ProducerTable, TierStart, event};
 use klamm_types::{LogStartOffset, Offset, Timestamp, chain};
 
@@ -10,8 +11,7 @@ use crate::open::rebuild_state;
 #[derive(Clone, Debug)]
 pub enum Truncation {
     To(Offset),
-    /// Start the log again at this offset, with its log start and the known state of the earlier producers.
-    RestartAt(Offset, LogStartOffset, ProducerTable),
+    RestartAt(RestartLog),
     /// Start the log again at the tiered end.
     RestartAtTier(Box<TierStart>),
 }
@@ -20,7 +20,8 @@ impl Truncation {
     /// Where the log ends afterwards, unless the offset lies inside a batch.
     pub fn offset(&self) -> Offset {
         match self {
-            Truncation::To(offset) | Truncation::RestartAt(offset, ..) => *offset,
+            Truncation::To(offset) => *offset,
+            Truncation::RestartAt(start) => start.at,
             Truncation::RestartAtTier(start) => start.offset(),
         }
     }
@@ -63,9 +64,9 @@ pub fn truncate(
             lower(log.truncation_end(to)?)?;
             log.truncate_to(to)?;
         }
-        Truncation::RestartAt(at, log_start, producers) => {
+        Truncation::RestartAt(start) => {
             lower(Offset(0))?;
-            restart(log, at, log_start, &producers)?;
+            restart(log, start.at, start.log_start, &start.producers)?;
         }
         Truncation::RestartAtTier(start) => {
             lower(Offset(0))?;

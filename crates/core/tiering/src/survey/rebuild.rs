@@ -58,12 +58,9 @@ pub async fn rebuild(
         by_end.entry(entry.end).or_insert(Candidate::Described(entry));
     }
     // The successor of an intact manifest must keep that manifest's records, even if a later object is lost too.
-    let kept_start =
-        Some(rebuilt.log_start).filter(|&start| evidence.missing_manifest.is_some() && start < rebuilt.end);
-    let last = last_end(&by_end, evidence, kept_start)
-        .unwrap_or_default()
-        .max(rebuilt.log_start);
-    let range = wanted.clone().unwrap_or(rebuilt.log_start..last);
+    let keeps_start = evidence.missing_manifest.is_some() && rebuilt.log_start < rebuilt.end;
+    let last = last_end(&by_end, evidence, keeps_start.then_some(rebuilt.log_start)).unwrap_or_default();
+    let range = wanted.clone().unwrap_or(rebuilt.log_start..last.max(rebuilt.log_start));
     let mut chain = Vec::new();
     let mut start = range.end;
     while start > range.start

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use klamm_log::disk::sim::Fault;
 use klamm_log::{LogConfig, RealDisk, RecoveryHint, SimDisk};
 use klamm_replication::ProducerTable;
+use klamm_replication::effect::RestartLog;
 use klamm_types::{Timestamp, TopicId, TopicPartition, Uuid};
 
 use super::*;
@@ -82,7 +83,13 @@ impl Stage {
 
 #[test]
 fn only_records_that_may_have_been_committed_are_saved() {
-    let restart = |at| Truncation::RestartAt(Offset(at), Offset(at).into(), ProducerTable::new(Offset(at)));
+    let restart = |at| {
+        Truncation::RestartAt(RestartLog {
+            at: Offset(at),
+            log_start: Offset(at).into(),
+            producers: ProducerTable::new(Offset(at)),
+        })
+    };
     for (truncation, high_watermark, clean_since, expected) in [
         (Truncation::To(Offset(2)), 3, 1, 2..6),
         (Truncation::To(Offset(2)), 2, 1, 0..0),

@@ -73,8 +73,8 @@ impl World {
         self.counts.truncations += u64::from(truncation.offset() < old_end);
         let kept = match truncation {
             Truncation::To(to) => to,
-            Truncation::RestartAt(at, ..) => {
-                self.counts.overtaken_followers += u64::from(at > old_end);
+            Truncation::RestartAt(ref restart) => {
+                self.counts.overtaken_followers += u64::from(restart.at > old_end);
                 Offset(0)
             }
             Truncation::RestartAtTier(_) => {

@@ -99,11 +99,7 @@ impl World {
             Effect::SetUnflushedMark => return Some(set_mark(&here.own.log).unwrap_or_else(mark_failed)),
             Effect::RemoveUnflushedMark => return Some(remove_mark(&here.own.log).unwrap_or_else(mark_failed)),
             Effect::Truncate { to } => truncate(Truncation::To(to)),
-            Effect::RestartLog {
-                at,
-                log_start,
-                producers,
-            } => truncate(Truncation::RestartAt(at, log_start, producers)),
+            Effect::RestartLog(restart) => truncate(Truncation::RestartAt(restart)),
             Effect::RestartAtTier(start) => truncate(Truncation::RestartAtTier(start)),
             Effect::LoadTierState => self.load_tier_state(here),
             Effect::AdvanceLogStart { to } => {

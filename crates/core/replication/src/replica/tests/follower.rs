@@ -6,6 +6,7 @@ use klamm_types::{EpochStart, ErrorCode, HighWatermark, LeaderEpoch, LogStartOff
 use super::{
     Stage, accepted, answered, answered_in, failed, flush, plain, refused, restart, sequenced, subscribed, truncated,
 };
+use crate::effect::RestartLog;
 use crate::{
     Acks, Alarm, AppendId, Durability, Effect, Event, FlushId, Lane, OpenedLog, ProducerTable, ReplicaBatches, Role,
     SubscribeAnswer, SubscriptionNumber, effect, event,
@@ -221,7 +222,7 @@ fn a_log_that_begins_anew_at_its_own_start_keeps_its_producers() {
     stage.flushed(1, 5);
     let effects = stage.step(answered(number, diverged(4, 3)));
     assert!(
-        matches!(&effects[..], [Effect::RestartLog { at: Offset(3), producers, .. }] if !producers.is_empty()),
+        matches!(&effects[..], [Effect::RestartLog(RestartLog { at: Offset(3), producers, .. })] if !producers.is_empty()),
         "{effects:?}"
     );
 }
@@ -408,11 +409,11 @@ fn a_log_that_begins_anew_knows_the_producers_of_what_was_deleted() {
         log_start: LogStartOffset(12),
         producers: told.clone(),
     };
-    let wanted = Effect::RestartLog {
+    let wanted = Effect::RestartLog(RestartLog {
         at: Offset(12),
         log_start: LogStartOffset(12),
         producers: told.clone(),
-    };
+    });
     assert_eq!(stage.step(answered(number, answer)), [wanted]);
     stage.step(Event::Truncated(event::Truncated {
         local_start: klamm_types::LocalStartOffset(12),

@@ -29,6 +29,7 @@ use klamm_types::{
     ProducerEpoch, ProducerId, Sequence, Timestamp,
 };
 
+use crate::effect::RestartLog;
 use crate::{
     Acknowledge, Acks, AppendId, BrokerState, BrokerView, Durability, Effect, Event, FlushId, Lane, Limits, Now,
     OpenedLog, Origin, PartitionView, Produce, ProduceError, Produced, ProducerTable, Replica, RequestId, Subscribe,
@@ -378,11 +379,11 @@ pub fn truncated(local_start: i64, log_end: i64) -> Event {
 
 /// A restart of the log without producer state.
 pub fn restart(at: i64) -> Effect {
-    Effect::RestartLog {
+    Effect::RestartLog(RestartLog {
         at: Offset(at),
         log_start: Offset(at).into(),
         producers: ProducerTable::new(Offset(at)),
-    }
+    })
 }
 
 pub fn refused(error: ErrorCode, epoch: i32) -> SubscribeAnswer {

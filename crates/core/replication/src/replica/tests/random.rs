@@ -8,6 +8,7 @@ use proptest::prelude::*;
 
 use super::transactions::{in_transaction, marker};
 use super::{Stage, plain, sequenced};
+use crate::effect::RestartLog;
 use crate::{
     Acknowledge, Acks, AlterAttempt, AlterOutcome, AppendId, Durability, Effect, Event, FlushId, Isolation, Lane,
     Limits, OpenedLog, Origin, ProducerTable, PushFailure, ReplicaBatches, RequestId, Subscribe, SubscribeAnswer,
@@ -56,7 +57,7 @@ fn answer_effects(stage: &mut Stage, effects: Vec<Effect>, luck: u8) -> Vec<Effe
                 log_end: to,
                 producers: Box::new(ProducerTable::new(to)),
             }),
-            Effect::RestartLog { at, producers, .. } => Event::Truncated(event::Truncated {
+            Effect::RestartLog(RestartLog { at, producers, .. }) => Event::Truncated(event::Truncated {
                 local_start: at.into(),
                 log_end: at,
                 producers: Box::new(producers),
@@ -255,7 +256,7 @@ proptest! {
             }
             prop_assert!(stage.replica.last_stable_offset() <= stage.replica.high_watermark().into());
             for _ in 0..6 {
-                was_truncated |= effects.iter().any(|effect| matches!(effect, Effect::Truncate { .. } | Effect::RestartLog { .. }));
+                was_truncated |= effects.iter().any(|effect| matches!(effect, Effect::Truncate { .. } | Effect::RestartLog(_)));
                 effects = answer_effects(&mut stage, effects, luck);
             }
             prop_assert!(was_truncated || stage.replica.high_watermark() >= before);

@@ -9,7 +9,7 @@ use klamm_types::{
 };
 
 use super::{Stage, answered, completions, failed, plain, sequenced, subscribed};
-use crate::effect::VerifyTransaction;
+use crate::effect::{RestartLog, VerifyTransaction};
 use crate::event::{ParkFetch, TransactionVerified};
 use crate::{
     Acks, Effect, Event, Isolation, Lane, OpenedLog, Origin, Produce, ProducerTable, ReplicaBatches, RequestId,
@@ -269,6 +269,16 @@ fn a_transaction_stays_undecided_after_its_records_are_deleted() {
 }
 
 #[test]
+fn a_later_transaction_does_not_hide_the_earlier_batches_of_its_producer() {
+    let mut table = ProducerTable::default();
+    table.replay(&producers::tests::batch(7, 0, 0, 1, 0), Timestamp(0));
+    let before = table.below(Offset(3), 10);
+    table.replay(&producers::tests::in_transaction(7, 0, 1, 3), Timestamp(0));
+    assert!(before.get(ProducerId(7)).is_some());
+    assert_eq!(table.below(Offset(3), 10), before);
+}
+
+#[test]
 fn an_empty_log_adopts_the_open_transactions_of_the_leader() {
     let table = |batches: &[Batch]| {
         let mut table = ProducerTable::default();
@@ -296,11 +306,11 @@ fn an_empty_log_adopts_the_open_transactions_of_the_leader() {
         };
         let mut effects = stage.step(answered(number, accepted)).into_iter();
         effects.find_map(|effect| match effect {
-            Effect::RestartLog {
+            Effect::RestartLog(RestartLog {
                 at: Offset(5),
                 producers,
                 ..
-            } => Some(producers),
+            }) => Some(producers),
             _ => None,
         })
     };

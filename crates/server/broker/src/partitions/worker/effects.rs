@@ -107,13 +107,9 @@ fn perform(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, effect: Effect
         Effect::SetUnflushedMark => return unflushed::set(ctx, hosted, log),
         Effect::RemoveUnflushedMark => unflushed::remove(ctx, hosted, log),
         Effect::Truncate { to } => hosted.truncations.ask(LogJob::Truncation(Truncation::To(to))),
-        Effect::RestartLog {
-            at,
-            log_start,
-            producers,
-        } => hosted
+        Effect::RestartLog(restart) => hosted
             .truncations
-            .ask(LogJob::Truncation(Truncation::RestartAt(at, log_start, producers))),
+            .ask(LogJob::Truncation(Truncation::RestartAt(restart))),
         Effect::RestartAtTier(start) => hosted
             .truncations
             .ask(LogJob::Truncation(Truncation::RestartAtTier(start))),
