@@ -178,6 +178,7 @@ pub(crate) fn furthest_log(state: &PartitionState, end_of: impl Fn(NodeId) -> Op
     let extensions = logs.clone().filter(|(end, _)| end.last_epoch == best.last_epoch);
     let (newest, holder) = extensions.max_by_key(|(end, _)| (end.end_offset, end.ranking_epoch))?;
     // A log whose records have all been deleted has no last epoch, but every offset below its end was committed.
+    // Such a log loses a tie: a stale winner only revives deleted offsets, whereas a wrongly emptied one would lose records.
     let emptied = logs.filter(|(end, _)| end.last_epoch == LeaderEpoch::NONE && end.end_offset > newest.end_offset);
     Some(emptied.max_by_key(|(end, _)| *end).map_or(holder, |(_, broker)| broker))
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use klamm_record::{Batch, TxnResult};
 use klamm_tiering::keys::{newest_manifest, random_of};
 use klamm_tiering::survey::{
-    Evidence, Extent, Objects, StoreError, flatten, found, list, list_partition, manifest, rebuild,
+    Evidence, Extent, Objects, StoreError, flatten, found, list, list_partition, manifest, rebuild, rebuild_for_reader,
 };
 use klamm_tiering::{
     Address, Footer, FormatError, KeyName, Manifest, ObjectEntry, PartitionPrefix, ProducerState, TopicDescription,
@@ -114,7 +114,7 @@ async fn of_tier(
 ) -> Result<SourceLog, StoreError> {
     let manifest = match intact {
         Some(manifest) => manifest,
-        None => rebuild(store, partition, None, None, &Evidence::default()).await?,
+        None => rebuild_for_reader(store, partition).await?,
     };
     let tier = tiered_objects(store, &manifest, from).await?;
     SourceLog::of_manifest(manifest, tier, from).map_err(StoreError::format("the manifest"))

@@ -1,9 +1,11 @@
-//! What a leader knows about its tier after a quorum recovery, from its own log and from the stale pointer.
+//! What is known about a tier without its manifest. A leader has its log and the pointer, and a reader only the objects.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use klamm_types::{EpochStarts, LeaderEpoch, Offset};
+
+use crate::PartitionPrefix;
 
 /// Guides the search for a manifest, and its rebuild. The default knows nothing.
 #[derive(Clone, Debug, Default)]
@@ -18,6 +20,8 @@ pub struct Evidence {
     pub pointer_epoch: Option<LeaderEpoch>,
     /// The key for a rebuilt manifest, if the newest surviving manifest ends below `tiered_end`.
     pub missing_manifest: Option<Arc<str>>,
+    /// Makes a rebuild list each gap as a missing object in this folder, instead of beginning above the gap.
+    pub gap_folder: Option<PartitionPrefix>,
 }
 
 impl Evidence {

@@ -16,7 +16,7 @@ use klamm_types::{Offset, Timestamp, TopicPartition, Uuid};
 pub use crate::writer::StoreError;
 use crate::{Address, FormatError, Listing, Manifest, Mark, ObjectEntry, Page, PartitionPrefix};
 pub use evidence::Evidence;
-pub use rebuild::rebuild;
+pub use rebuild::{rebuild, rebuild_for_reader};
 
 /// The length of a full page of [`Objects::list`].
 pub const PAGE_KEYS: usize = 1000;

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use klamm_types::{EpochStarts, Offset, TopicPartition};
+use klamm_types::{EpochStarts, LeaderEpoch, Offset, Timestamp, TopicPartition};
 
 use super::{Evidence, Extent, Listed, Objects, StoreError, found, list_partition, load, manifest};
 use crate::keys::{generation_of, random_of};
-use crate::{Address, KeyName, Listing, Manifest, ObjectEntry, Page, TopicDescription};
+use crate::{Address, KeyName, Listing, Manifest, ObjectEntry, Page, PartitionPrefix, TopicDescription};
 
 /// Far above the size of any object that a broker builds.
 const DOWNLOAD_BYTES_MAX: u64 = 256 << 20;
@@ -22,6 +22,26 @@ enum Candidate {
     Described(ObjectEntry),
     /// Its entry needs a download.
     Unlisted(Offset, Listed),
+}
+
+/// Like [`rebuild`], for a restore or a mirror, which has neither the log nor the pointer. The result MUST NOT be stored:
+/// it lists each gap as a missing object, so that the reader reports the gap and keeps the records on both sides.
+///
+/// # Errors
+/// The store failed, or an object is damaged.
+pub async fn rebuild_for_reader(store: &dyn Objects, partition: TopicPartition) -> Result<Manifest, StoreError> {
+    let listed = list_partition(store, partition).await?;
+    let uploads = listed.iter().filter_map(|object| match KeyName::parse(&object.key)? {
+        KeyName::Data { epoch, end, .. } => Some(((epoch, end), object)),
+        _ => None,
+    });
+    let mut evidence = Evidence::default();
+    // The epochs of the latest leader's records reveal which earlier uploads an unclean election has abandoned.
+    if let Some((_, latest)) = uploads.max_by_key(|&(rank, _)| rank) {
+        evidence.epochs = found(download(store, latest).await)?.map_or(evidence.epochs, |(_, epochs)| epochs);
+        evidence.gap_folder = PartitionPrefix::of(&latest.key);
+    }
+    rebuild(store, partition, None, None, &evidence).await
 }
 
 /// A manifest without pages for the `wanted` offsets, or else for as many as the objects cover and `evidence` allows.
@@ -61,14 +81,8 @@ pub async fn rebuild(
     let keeps_start = evidence.missing_manifest.is_some() && rebuilt.log_start < rebuilt.end;
     let last = last_end(&by_end, evidence, keeps_start.then_some(rebuilt.log_start)).unwrap_or_default();
     let range = wanted.clone().unwrap_or(rebuilt.log_start..last.max(rebuilt.log_start));
-    let mut chain = Vec::new();
-    let mut start = range.end;
-    while start > range.start
-        && let Some(candidate) = by_end.remove(&start)
-    {
-        start = candidate.base();
-        chain.push(candidate);
-    }
+    let chain = chain(by_end, range.clone(), evidence.gap_folder);
+    let start = chain.last().map_or(range.end, Candidate::base);
     if start > range.start && wanted.is_some() {
         return Err(StoreError::Lost(format!(
             "a list of objects is lost, and no object ends at offset {start}"
@@ -98,6 +112,28 @@ pub async fn rebuild(
     }
     rebuilt.validate().map_err(StoreError::format("the rebuilt manifest"))?;
     Ok(rebuilt)
+}
+
+/// The consecutive objects from the end of `range` backwards. Without a `gap_folder`, the chain ends at the first gap.
+fn chain(
+    mut by_end: BTreeMap<Offset, Candidate>,
+    range: Range<Offset>,
+    gap_folder: Option<PartitionPrefix>,
+) -> Vec<Candidate> {
+    let (mut chain, mut start) = (Vec::new(), range.end);
+    while start > range.start
+        && let Some(candidate) = by_end.remove(&start).or_else(|| {
+            let (&below, _) = by_end
+                .range(..start)
+                .next_back()
+                .filter(|&(&end, _)| end > range.start)?;
+            Some(Candidate::missing(gap_folder?, below..start))
+        })
+    {
+        start = candidate.base();
+        chain.push(candidate);
+    }
+    chain
 }
 
 /// The end of a rebuilt list. Two kinds of uncommitted uploads must not decide that end: one of an abandoned history,
@@ -175,6 +211,22 @@ async fn candidates(
 }
 
 impl Candidate {
+    /// Stands for an object whose key is unknown. Its sizes are the smallest valid ones.
+    fn missing(folder: PartitionPrefix, offsets: Range<Offset>) -> Candidate {
+        let (epoch, base, end) = (LeaderEpoch(0), offsets.start, offsets.end);
+        Candidate::Described(ObjectEntry {
+            address: Address::own(folder.key(KeyName::Data { epoch, base, end }, 0)),
+            base,
+            end,
+            bytes: 1,
+            footer_position: 2,
+            size: 3,
+            max_timestamp: Timestamp::NONE,
+            written_at: Timestamp(0),
+            records: 0,
+        })
+    }
+
     fn base(&self) -> Offset {
         match self {
             Candidate::Described(entry) => entry.base,
@@ -203,17 +255,7 @@ async fn describe(
         Candidate::Described(entry) => return Ok(entry),
         Candidate::Unlisted(_, object) => object,
     };
-    let address = Address::own(object.key.as_str());
-    let bytes = store
-        .get(
-            address.clone(),
-            Extent::Whole {
-                bytes_max: DOWNLOAD_BYTES_MAX,
-            },
-        )
-        .await?;
-    let (entry, own) =
-        ObjectEntry::of_bytes(address, &bytes, object.modified).map_err(StoreError::format(&object.key))?;
+    let (entry, own) = download(store, &object).await?;
     let starts = epochs.entries().iter().chain(own.entries());
     *epochs = BTreeSet::from_iter(starts.map(|start| (start.epoch, start.start)))
         .into_iter()
@@ -221,10 +263,18 @@ async fn describe(
     Ok(entry)
 }
 
+/// The object's entry, and the leader epochs of its batches.
+async fn download(store: &dyn Objects, object: &Listed) -> Result<(ObjectEntry, EpochStarts), StoreError> {
+    let address = Address::own(object.key.as_str());
+    let extent = Extent::Whole {
+        bytes_max: DOWNLOAD_BYTES_MAX,
+    };
+    let bytes = store.get(address.clone(), extent).await?;
+    ObjectEntry::of_bytes(address, &bytes, object.modified).map_err(StoreError::format(&object.key))
+}
+
 #[cfg(test)]
 mod tests {
-    use klamm_types::{LeaderEpoch, Timestamp};
-
     use super::*;
 
     /// Each object has a writer's epoch, a base and an end.

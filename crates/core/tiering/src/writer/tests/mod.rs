@@ -2,6 +2,7 @@
 
 mod adoption;
 mod inherited;
+mod reader;
 mod world;
 
 use klamm_types::{LeaderEpoch, Offset, Uuid};
