@@ -123,21 +123,20 @@ def test_no_single_marker_or_manifest_hides_records(node, start, bucket, tmp_pat
         destroy(target)
 
 
-def test_a_restore_without_a_manifest_reports_a_gap_and_keeps_both_sides(node, start, bucket, tmp_path):
+def test_a_standby_without_a_manifest_reports_a_gap_and_keeps_both_sides(node, start, bucket):
     create(node, "orders")
-    for first in 0, 1000, 2000:
-        write(node, "orders", range(first, first + 1000))
-        wait_until_uploaded(node, "orders")
+    write(node, "orders", range(3000))
+    wait_until_uploaded(node, "orders")
     destroy(node)
     lost = tiered_objects(bucket)[1]
-    _, base, end, _ = lost.name.split("-")
+    base, end = map(int, lost.name.split("-")[1:3])
     for path in lost, *bucket.glob("*/*/0/*.manifest"):
         path.unlink()
-    target = start(nodes=1, bucket_url=f"file://{tmp_path}/target")
-    command = f"cluster restore --from {url(bucket)} --yes"
-    assert f"offsets {int(base)} to {int(end) - 1}" in refusal(target, command)
-    target.run(f"{command} --accept-omissions=records")
-    assert read(target, f"recovered-{lost.parents[1].name}") == [*range(int(base)), *range(int(end), 3000)]
+    standby, report = start(nodes=1), f"offsets {base} to {end - 1} are lost"
+    standby.run(f"bucket attach old --from {url(bucket)}")
+    until("the gap is reported", lambda: report in standby.attempt("mirror status old").stdout)
+    standby.run("mirror promote old --accept-omissions")
+    assert read(standby, f"recovered-{lost.parents[1].name}") == [*range(base), *range(end, 3000)]
 
 
 def test_a_running_cluster_rebuilds_its_manifests_and_markers(node, bucket):
