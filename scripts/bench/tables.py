@@ -1,7 +1,8 @@
-"""Turns the reports of several rounds into one Markdown table for each question."""
+"""Turns the reports of several rounds into one Markdown table for each question, and stores tables of faults."""
 
 import statistics
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 from bench.cases import CASES, Question
 from bench.clusters import Report
@@ -81,3 +82,11 @@ def _rows(question: Question, reports: list[Report]) -> Iterator[list[str]]:
                 values = [value for value in map(read, runs) if value is not None]
                 row.append(spread(values) if values else "")
             yield row
+
+
+def update(table: Path, head: list[str], rows: list[list[str]]) -> None:
+    """Writes a file for scripts/write-figures, and keeps its rows for the faults that were not measured."""
+    at = head.index("fault")
+    stored = [line.split("\t") for line in table.read_text().splitlines()[1:]] if table.exists() else []
+    kept = [old for old in stored if all(old[at] != row[at] for row in rows)]
+    table.write_text("".join("\t".join(row) + "\n" for row in [head, *kept, *rows]))
