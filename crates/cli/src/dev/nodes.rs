@@ -22,7 +22,8 @@ use super::temporary::hold_ports;
 pub const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a node may take to stop cleanly before it is killed.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(15);
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+/// For the two requests of a health check. A healthy node on a busy machine can need more than a second for them.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The answer of nodes that ask for a login (http_login).
 const UNAUTHORIZED: u16 = 401;
 

@@ -10,6 +10,9 @@
 //!
 //! An endorsement counts only for a log with exactly its last epoch and end. It therefore needs no update when the log is
 //! truncated, damaged or replaced by an old copy.
+//!
+//! A log whose records have all been deleted has no last epoch. An endorsement keeps the epoch of the last deleted record,
+//! or a deposed leader's longer log would win and revive the deleted offsets.
 
 use klamm_types::{LeaderEpoch, Offset};
 
@@ -19,7 +22,8 @@ use crate::log_state::LogState;
 /// A replica needs a further endorsement only for each leader in a row that has committed none of its own records.
 const ENDORSEMENTS_MAX: usize = 16;
 
-/// The leader of `epoch` began with the log that ends at `end`, with a record of `last_epoch`.
+/// The leader of `epoch` began with the log that ends at `end`, with a record of `last_epoch`. For an emptied log,
+/// `last_epoch` is `NONE`, and `epoch` is that of the last deleted record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Endorsement {
     pub epoch: LeaderEpoch,
@@ -83,10 +87,28 @@ impl LogState {
     pub fn endorse(&mut self, leaders: &Endorsements, effects: &mut Vec<Effect>) {
         let offered = || leaders.since(self.high_watermark.into());
         if offered().any(|one| self.endorsements.epoch_of(one.last_epoch, one.end) < Some(one.epoch)) {
-            self.endorsements = self.live_endorsements().chain(offered()).collect();
-            self.is_storing_endorsements = true;
-            effects.push(Effect::StoreEndorsements(self.endorsements.clone()));
+            self.store_endorsements(self.live_endorsements().chain(offered()).collect(), effects);
         }
+    }
+
+    /// Stores the epoch of the last record once all records are deleted. A later endorsement of that record is dropped:
+    /// an old copy may have endorsed itself, and no election could then tell that a longer log contains the emptied one.
+    pub fn endorse_if_emptied(&mut self, effects: &mut Vec<Effect>) {
+        let (last_epoch, end) = (LeaderEpoch::NONE, self.accepted);
+        if end == self.log_start.into()
+            && let Some(epoch) = self.epochs.deleted_before(end)
+            && self.endorsements.epoch_of(last_epoch, end) != Some(epoch)
+        {
+            let ahead = self.endorsements.iter().filter(|one| one.end > end);
+            let all = ahead.chain([Endorsement { epoch, last_epoch, end }]).collect();
+            self.store_endorsements(all, effects);
+        }
+    }
+
+    fn store_endorsements(&mut self, endorsements: Endorsements, effects: &mut Vec<Effect>) {
+        self.endorsements = endorsements.clone();
+        self.is_storing_endorsements = true;
+        effects.push(Effect::StoreEndorsements(endorsements));
     }
 
     pub fn endorsements_stored(&mut self, stored: &Endorsements) {

@@ -13,6 +13,8 @@ pub(crate) struct EpochTable {
     starts: EpochStarts,
     /// The newest epoch of a record below the log start. The files may still hold it and refuse older epochs after it.
     deleted: LeaderEpoch,
+    /// The offset that follows that record; 0 if no record was deleted.
+    deleted_end: Offset,
 }
 
 /// Where an epoch ends in a log.
@@ -70,6 +72,11 @@ impl EpochTable {
         self.deleted
     }
 
+    /// The epoch of the last deleted record, if that record ends at `end`.
+    pub fn deleted_before(&self, end: Offset) -> Option<LeaderEpoch> {
+        (end > Offset(0) && end == self.deleted_end).then_some(self.deleted)
+    }
+
     /// Removes the epochs that began at or after `to`, where the log was truncated.
     pub fn truncate(&mut self, to: Offset) {
         self.starts.truncate(to);
@@ -101,7 +108,7 @@ impl EpochTable {
     pub fn advance_start(&mut self, log_start: LogStartOffset) {
         let start = Offset::from(log_start);
         if let Some(deleted) = self.entries().iter().rev().find(|entry| entry.start < start) {
-            self.deleted = deleted.epoch;
+            (self.deleted, self.deleted_end) = (deleted.epoch, start);
         }
         self.starts.advance_start(start);
     }

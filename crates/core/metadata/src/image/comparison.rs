@@ -131,8 +131,12 @@ impl PartitionState {
 }
 
 impl LogEnd {
-    /// A log whose records have all been deleted has no last epoch, so only its offset counts.
+    /// A log whose records have all been deleted has no last epoch, so its offset counts, unless the other log is stale.
     fn is_ahead_of(self, other: LogEnd) -> bool {
+        let is_stale = self.last_epoch != LeaderEpoch::NONE && self.ranking_epoch < other.ranking_epoch;
+        if is_stale && other.last_epoch == LeaderEpoch::NONE {
+            return false;
+        }
         let is_emptied = self.last_epoch == LeaderEpoch::NONE || other.last_epoch == LeaderEpoch::NONE;
         if is_emptied || self.last_epoch == other.last_epoch {
             return self.end_offset > other.end_offset;
@@ -178,7 +182,8 @@ pub(crate) fn furthest_log(state: &PartitionState, end_of: impl Fn(NodeId) -> Op
     let extensions = logs.clone().filter(|(end, _)| end.last_epoch == best.last_epoch);
     let (newest, holder) = extensions.max_by_key(|(end, _)| (end.end_offset, end.ranking_epoch))?;
     // A log whose records have all been deleted has no last epoch, but every offset below its end was committed.
-    // Such a log loses a tie: a stale winner only revives deleted offsets, whereas a wrongly emptied one would lose records.
+    // Without an endorsement such a log loses a tie: a stale winner only revives deleted offsets, whereas a wrongly
+    // emptied one would lose records.
     let emptied = logs.filter(|(end, _)| end.last_epoch == LeaderEpoch::NONE && end.end_offset > newest.end_offset);
     Some(emptied.max_by_key(|(end, _)| *end).map_or(holder, |(_, broker)| broker))
 }

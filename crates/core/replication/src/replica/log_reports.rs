@@ -25,7 +25,7 @@ pub struct ClaimedLog {
     pub end: Offset,
     /// The leader epoch of the last record; `NONE` in an empty log.
     pub last_epoch: LeaderEpoch,
-    /// A later leader epoch that began with exactly this log.
+    /// A later leader epoch that began with exactly this log. For an emptied log, the epoch of the last deleted record.
     pub endorsed_epoch: Option<LeaderEpoch>,
 }
 

@@ -457,6 +457,9 @@ impl Replica {
             self.repeat_postponed(now.moment, effects);
             let (need, lane) = (self.flush_need(), self.flush_lane());
             self.log.give_work(need, lane, effects);
+            if self.view.as_ref().is_some_and(|view| view.endorses) {
+                self.log.endorse_if_emptied(effects);
+            }
             self.log.store_log_start(effects);
             if let Some(view) = &self.view {
                 self.log.give_mark_work(view.settings.durability, effects);

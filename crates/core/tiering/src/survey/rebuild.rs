@@ -24,8 +24,9 @@ enum Candidate {
     Unlisted(Offset, Listed),
 }
 
-/// Like [`rebuild`], for a restore or a mirror, which has neither the log nor the pointer. The result MUST NOT be stored:
-/// it lists each gap as a missing object, so that the reader reports the gap and keeps the records on both sides.
+/// Like [`rebuild`], for a restore or a mirror, which has neither the log nor the pointer. Each gap gets an entry for an
+/// object that does not exist, so that the reader reports the gap and keeps the records on both sides. Because of those
+/// entries, the result MUST NOT be stored.
 ///
 /// # Errors
 /// The store failed, or an object is damaged.

@@ -114,8 +114,8 @@ impl Checks<'_> {
             state.isr.contains(&self.brokers[here.broker].node) && state.leader_epoch == here.own.log_epoch
         });
         let epoch = replica.endorsed_epoch().unwrap_or(replica.last_epoch());
-        if !is_in_sync || replica.log_end() != end || epoch == LeaderEpoch::NONE || self.is_loss_pending(here.partition)
-        {
+        let is_emptied = replica.last_epoch() == LeaderEpoch::NONE;
+        if !is_in_sync || replica.log_end() != end || is_emptied || self.is_loss_pending(here.partition) {
             return Ok(());
         }
         match ledger.lineage.rival(epoch.max(ledger.since), end) {

@@ -201,3 +201,26 @@ fn a_truncation_uncovers_an_earlier_endorsement() {
         assert_eq!(stage.replica.endorsed_epoch(), epoch);
     }
 }
+
+#[test]
+fn an_emptied_log_keeps_the_epoch_of_its_last_record() {
+    let mut stage = endorsing(10);
+    let ahead = endorsement(4, 12);
+    stage.follow(2, 5);
+    stage.replica.log.endorsements = Endorsements::from_iter([endorsement(3, 10), ahead]);
+    let mut delete_below = |offset| {
+        let log_start = LogStartOffset(offset);
+        let mut effects = stage.step(Event::LogStartAdvanced { log_start });
+        effects.retain(|effect| matches!(effect, Effect::StoreEndorsements(_)));
+        effects
+    };
+    let emptied = Endorsement {
+        last_epoch: LeaderEpoch::NONE,
+        ..endorsement(1, 10)
+    };
+    let stored = Endorsements::from_iter([emptied, ahead]);
+    assert_eq!(delete_below(9), []);
+    assert_eq!(delete_below(10), [Effect::StoreEndorsements(stored)]);
+    assert_eq!(delete_below(10), []);
+    assert_eq!(stage.replica.claimed_log().endorsed_epoch, Some(LeaderEpoch(1)));
+}
