@@ -100,7 +100,9 @@ impl LogState {
             && self.endorsements.epoch_of(last_epoch, end) != Some(epoch)
         {
             let ahead = self.endorsements.iter().filter(|one| one.end > end);
-            let all = ahead.chain([Endorsement { epoch, last_epoch, end }]).collect();
+            // A full list would drop the new entry, and every step would store it again.
+            let kept = ahead.take(ENDORSEMENTS_MAX - 1);
+            let all = kept.chain([Endorsement { epoch, last_epoch, end }]).collect();
             self.store_endorsements(all, effects);
         }
     }

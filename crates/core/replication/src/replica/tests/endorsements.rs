@@ -224,3 +224,13 @@ fn an_emptied_log_keeps_the_epoch_of_its_last_record() {
     assert_eq!(delete_below(10), []);
     assert_eq!(stage.replica.claimed_log().endorsed_epoch, Some(LeaderEpoch(1)));
 }
+
+#[test]
+fn an_emptied_log_with_a_full_list_stores_its_epoch() {
+    let mut stage = endorsing(10);
+    stage.follow(2, 5);
+    stage.replica.log.endorsements = (11..99).map(|end| endorsement(4, end)).collect();
+    let log_start = LogStartOffset(10);
+    stage.step(Event::LogStartAdvanced { log_start });
+    assert_eq!(stage.replica.endorsed_epoch(), Some(LeaderEpoch(1)));
+}
