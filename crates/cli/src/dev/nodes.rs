@@ -22,7 +22,7 @@ use super::temporary::hold_ports;
 pub const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a node may take to stop cleanly before it is killed.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(15);
-/// For the two requests of a health check. A healthy node on a busy machine can need more than a second for them.
+/// For the two requests of a health check. On a busy machine, a healthy node can miss 500 ms every time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The answer of nodes that ask for a login (http_login).
 const UNAUTHORIZED: u16 = 401;

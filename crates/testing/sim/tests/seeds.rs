@@ -114,7 +114,7 @@ fn damaged_files_are_repaired() {
         corruption: Some(Switch::On),
         ..Options::default()
     };
-    let outcomes = outcomes([2, 5, 6].into_iter(), options);
+    let outcomes = outcomes([0, 2, 3, 5].into_iter(), options);
     for outcome in &outcomes {
         assert_eq!(
             outcome.violation, None,
