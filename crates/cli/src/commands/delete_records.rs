@@ -53,12 +53,12 @@ pub async fn run(common: &Common, admin: &Admin, args: &Args) -> Result<(), Fail
     }
     args.confirmation
         .ask(format!("records of {name} will be deleted for good"))?;
-    let deletions = partitions
-        .iter()
-        .map(|&partition| admin.delete_records(name, partition, args.before));
-    let outcomes = join_all(deletions).await;
+    let outcomes = match args.partition.map(PartitionId) {
+        Some(partition) => [(partition, admin.delete_records(name, partition, args.before).await)].into(),
+        None => admin.delete_topic_records(name, args.before).await?,
+    };
     let (mut values, mut table) = (Vec::new(), Table::new(&["PARTITION", "LOW WATERMARK"]));
-    for (partition, outcome) in partitions.iter().zip(&outcomes) {
+    for (partition, outcome) in &outcomes {
         if let Ok(low_watermark) = outcome {
             values.push(json!({"partition": partition.0, "low_watermark": low_watermark.0}));
             table.row(vec![partition.to_string(), low_watermark.to_string()]);
@@ -67,7 +67,7 @@ pub async fn run(common: &Common, admin: &Admin, args: &Args) -> Result<(), Fail
     if !values.is_empty() {
         output::print(common.output, &values, |_| table.to_string())?;
     }
-    all_tried(outcomes.into_iter().map(|outcome| outcome.map(|_| ())))
+    all_tried(outcomes.into_values().map(|outcome| outcome.map(|_| ())))
 }
 
 /// What the command would delete from one partition, if anything.

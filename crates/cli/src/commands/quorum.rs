@@ -8,7 +8,7 @@ use anyhow::{Context, anyhow, ensure};
 use futures_util::future::join_all;
 use klamm_client::admin::{QuorumReplica, Voter};
 use klamm_controller::backup::{self, Backup};
-use klamm_node::lifecycle::directory::{DataDirectory, stored_cluster};
+use klamm_node::lifecycle::directory::{DataDirectory, stored_cluster, stored_ids};
 use klamm_types::{DirectoryId, NodeId, counted};
 use serde_json::json;
 
@@ -334,6 +334,10 @@ fn recover(args: &RecoverArgs) -> Result<(), Failure> {
             plan.cluster_id_text()
         );
         return Err(Failure::new(Failure::REFUSED, error));
+    }
+    let ids = stored_ids(&args.data_dir).context("reading the node id of the data directory")?;
+    if let Some((_, owner)) = ids.filter(|&(_, owner)| owner != node) {
+        return Err(anyhow!("the data directory belongs to node {owner}, not to node {node}").into());
     }
     output::print_out(&plan.to_string())?;
     if args.preview.is_dry_run() {

@@ -81,8 +81,13 @@ async fn a_backup_of_another_cluster_is_refused() {
     assert_eq!(refused.code, 4, "{refused:?}");
     assert!(refused.stderr.contains("belongs to cluster"), "{refused:?}");
 
-    // The store of a running node is not touched.
     let data = nodes.data(1).display().to_string();
+    let mistaken = recover.map(|word| if word == "1" { "2" } else { word });
+    let predicted = klamm(&[&mistaken[..], &["--data-dir", &data, "--dry-run"]].concat());
+    assert_eq!(predicted.code, 1, "{predicted:?}");
+    assert!(predicted.stderr.contains("belongs to node 1"), "{predicted:?}");
+
+    // The store of a running node is not touched.
     let held = klamm(&[&recover[..], &["--data-dir", &data]].concat());
     assert_eq!(held.code, 1, "{held:?}");
     assert!(held.stderr.contains("in use by another process"), "{held:?}");

@@ -1,6 +1,9 @@
-//! Deletes records from the start of a partition.
+//! Deletes records from the start of a partition, or of all partitions of a topic.
 
-use klamm_types::{ErrorCode, LogStartOffset, Offset, PartitionId};
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use klamm_types::{ErrorCode, LogStartOffset, NodeId, Offset, PartitionId};
 use klamm_wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use klamm_wire::{ApiKey, DeleteRecordsRequest};
 
@@ -47,20 +50,7 @@ impl Admin {
         partition: PartitionId,
         before: DeleteBefore,
     ) -> Result<LogStartOffset, AdminError> {
-        let asked = DeleteRecordsPartition {
-            partition_index: partition.0,
-            offset: match before {
-                DeleteBefore::Offset(offset) => offset.0,
-                DeleteBefore::End => -1,
-            },
-        };
-        let request = DeleteRecordsRequest {
-            topics: vec![DeleteRecordsTopic {
-                name: topic,
-                partitions: vec![asked],
-            }],
-            timeout_ms: self.timeout_ms(),
-        };
+        let request = self.deletion(topic, &[partition], before);
         let name = format!("{topic}-{partition}");
         self.ask_leader(topic, partition, &request, |reply| {
             let response = decode::<DeleteRecordsRequest<'_>>(reply)?;
@@ -84,5 +74,79 @@ impl Admin {
             Ok(LogStartOffset(deleted.low_watermark))
         })
         .await
+    }
+
+    /// Like [`Admin::delete_records`], for all partitions of a topic. Each leader gets one request, which is much
+    /// faster for a large topic. Returns the outcome for each partition.
+    ///
+    /// # Errors
+    /// The topic is unknown, or the cluster can't be reached.
+    pub async fn delete_topic_records(
+        &self,
+        topic: &str,
+        before: DeleteBefore,
+    ) -> Result<BTreeMap<PartitionId, Result<LogStartOffset, AdminError>>, AdminError> {
+        let mut by_leader: BTreeMap<Option<NodeId>, Vec<PartitionId>> = BTreeMap::new();
+        for described in self.describe_topic(topic).await?.partitions {
+            let led = by_leader.entry(described.leader).or_default();
+            led.push(PartitionId(described.partition));
+        }
+        let deletions = by_leader.iter().map(|(&leader, led)| async move {
+            let deleted = match leader {
+                Some(leader) => self.try_deletion(leader, &self.deletion(topic, led, before)).await,
+                None => None,
+            };
+            let deleted = &deleted.unwrap_or_default();
+            let outcomes = led.iter().map(|&partition| async move {
+                match deleted.get(&partition) {
+                    Some(&low_watermark) => (partition, Ok(low_watermark)),
+                    // This call retries, follows a new leader, and explains a lasting error.
+                    None => (partition, self.delete_records(topic, partition, before).await),
+                }
+            });
+            join_all(outcomes).await
+        });
+        Ok(join_all(deletions).await.into_iter().flatten().collect())
+    }
+
+    /// The low watermarks of the partitions that succeed at the first attempt.
+    async fn try_deletion(
+        &self,
+        leader: NodeId,
+        request: &DeleteRecordsRequest<'_>,
+    ) -> Option<BTreeMap<PartitionId, LogStartOffset>> {
+        let reply = self.call_node(leader, request).await.ok()?;
+        let response = decode::<DeleteRecordsRequest<'_>>(&reply).ok()?;
+        let deleted = response
+            .topics
+            .first()?
+            .partitions
+            .iter()
+            .filter(|one| one.error_code == 0);
+        let low_watermarks = deleted.map(|one| (PartitionId(one.partition_index), LogStartOffset(one.low_watermark)));
+        Some(low_watermarks.collect())
+    }
+
+    fn deletion<'a>(
+        &self,
+        topic: &'a str,
+        partitions: &[PartitionId],
+        before: DeleteBefore,
+    ) -> DeleteRecordsRequest<'a> {
+        let offset = match before {
+            DeleteBefore::Offset(offset) => offset.0,
+            DeleteBefore::End => -1,
+        };
+        let partitions = partitions.iter().map(|partition| DeleteRecordsPartition {
+            partition_index: partition.0,
+            offset,
+        });
+        DeleteRecordsRequest {
+            topics: vec![DeleteRecordsTopic {
+                name: topic,
+                partitions: partitions.collect(),
+            }],
+            timeout_ms: self.timeout_ms(),
+        }
     }
 }

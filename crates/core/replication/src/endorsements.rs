@@ -12,7 +12,8 @@
 //! truncated, damaged or replaced by an old copy.
 //!
 //! A log whose records have all been deleted has no last epoch. An endorsement keeps the epoch of the last deleted record,
-//! or a deposed leader's longer log would win and revive the deleted offsets.
+//! or a deposed leader's longer log would win and revive the deleted offsets. A later endorsement of that record still
+//! counts. The leader passes both on to a follower that never had the record.
 
 use klamm_types::{LeaderEpoch, Offset};
 
@@ -50,6 +51,19 @@ impl Endorsements {
         found.map(|one| one.epoch)
     }
 
+    /// The last epoch and the endorsement that a log with this end reports. An emptied log with a later endorsement
+    /// names the epoch of its last deleted record, so that an election can tell whether a longer log contains it.
+    pub fn claim(&self, last_epoch: LeaderEpoch, end: Offset) -> (LeaderEpoch, Option<LeaderEpoch>) {
+        let endorsed = self.epoch_of(last_epoch, end);
+        if last_epoch == LeaderEpoch::NONE
+            && let Some(deleted) = endorsed
+            && let Some(later) = self.epoch_of(deleted, end)
+        {
+            return (deleted, Some(later));
+        }
+        (last_epoch, endorsed)
+    }
+
     /// The endorsements that can still count once the records below `committed` are committed.
     pub fn since(&self, committed: Offset) -> impl Iterator<Item = Endorsement> {
         self.iter().filter(move |one| one.end >= committed)
@@ -80,7 +94,13 @@ impl LogState {
     /// The endorsements that count for this log, or would count after a truncation of uncommitted records.
     pub fn live_endorsements(&self) -> impl Iterator<Item = Endorsement> {
         let open = self.endorsements.since(self.high_watermark.into());
-        open.filter(|one| one.end <= self.accepted && self.epochs.last_record_epoch(one.end) == one.last_epoch)
+        open.filter(|one| one.end <= self.accepted && self.has_last_epoch(one.last_epoch, one.end))
+    }
+
+    /// Whether the record before `end` has this epoch. A deleted record matches both `NONE` and its stored epoch.
+    fn has_last_epoch(&self, epoch: LeaderEpoch, end: Offset) -> bool {
+        let held = self.epochs.last_record_epoch(end);
+        held == epoch || (held == LeaderEpoch::NONE && self.endorsements.epoch_of(held, end) == Some(epoch))
     }
 
     /// Stores the leader's endorsements, unless this replica has them. The log MUST be a prefix of the leader's log.
@@ -91,17 +111,16 @@ impl LogState {
         }
     }
 
-    /// Stores the epoch of the last record once all records are deleted. A later endorsement of that record is dropped:
-    /// an old copy may have endorsed itself, and no election could then tell that a longer log contains the emptied one.
+    /// Stores the epoch of the last record once all records are deleted.
     pub fn endorse_if_emptied(&mut self, effects: &mut Vec<Effect>) {
         let (last_epoch, end) = (LeaderEpoch::NONE, self.accepted);
         if end == self.log_start.into()
             && let Some(epoch) = self.epochs.deleted_before(end)
             && self.endorsements.epoch_of(last_epoch, end) != Some(epoch)
         {
-            let ahead = self.endorsements.iter().filter(|one| one.end > end);
+            let may_count = |one: &Endorsement| one.end > end || (one.last_epoch, one.end) == (epoch, end);
             // A full list would drop the new entry, and every step would store it again.
-            let kept = ahead.take(ENDORSEMENTS_MAX - 1);
+            let kept = self.endorsements.iter().filter(may_count).take(ENDORSEMENTS_MAX - 1);
             let all = kept.chain([Endorsement { epoch, last_epoch, end }]).collect();
             self.store_endorsements(all, effects);
         }

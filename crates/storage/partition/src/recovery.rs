@@ -237,20 +237,23 @@ fn put_aside(disk: &dyn Disk, data: &Path, name: &str) -> Result<(), DirectoryEr
 
 fn describe(partition: TopicPartition, opened: &Opened, journals: &OldJournals) -> RecoveredReplica {
     match opened {
-        Ok((log, opened)) => RecoveredReplica {
-            partition,
-            damage: opened
-                .damaged_from
-                .map(|from| format!("the log is damaged from offset {from} on")),
-            is_unopened: false,
-            highest_leader_epoch: opened.epochs.latest().unwrap_or(LeaderEpoch::NONE),
-            last_epoch: opened.epochs.latest().unwrap_or(LeaderEpoch::NONE),
-            endorsed_epoch: opened
-                .endorsements
-                .epoch_of(opened.epochs.before(opened.log_end), opened.log_end),
-            log_end_offset: log.log_end_offset(),
-            unflushed: opened.unflushed_mark || journals.is_damaged(),
-        },
+        Ok((log, opened)) => {
+            let held = opened.epochs.before(opened.log_end);
+            let (claimed_epoch, endorsed_epoch) = opened.endorsements.claim(held, opened.log_end);
+            let last_epoch = opened.epochs.latest().unwrap_or(claimed_epoch);
+            RecoveredReplica {
+                partition,
+                damage: opened
+                    .damaged_from
+                    .map(|from| format!("the log is damaged from offset {from} on")),
+                is_unopened: false,
+                highest_leader_epoch: last_epoch,
+                last_epoch,
+                endorsed_epoch,
+                log_end_offset: log.log_end_offset(),
+                unflushed: opened.unflushed_mark || journals.is_damaged(),
+            }
+        }
         Err(error) => RecoveredReplica {
             partition,
             damage: Some(chain(error)),

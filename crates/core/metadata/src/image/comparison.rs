@@ -146,7 +146,9 @@ impl LogEnd {
 
     /// Whether this log may have committed records that the other log lacks, if the other log is an old copy.
     fn may_extend(self, other: LogEnd) -> bool {
-        self.is_ahead_of(other) || self.unendorsed().is_ahead_of(other.unendorsed())
+        // An emptied log ranks by the epoch of a record, which an old copy cannot have given itself.
+        let may_be_self_endorsed = other.last_epoch != LeaderEpoch::NONE;
+        self.is_ahead_of(other) || (may_be_self_endorsed && self.unendorsed().is_ahead_of(other.unendorsed()))
     }
 }
 

@@ -340,12 +340,14 @@ fn compare(
         return out_of_range();
     }
     let is_empty = subscribe.last_epoch == LeaderEpoch::NONE;
+    let inherited = endorsing.endorsements.since(log.high_watermark.into());
     let accepted = SubscribeAnswer::Accepted {
         high_watermark: log.high_watermark,
         log_start: log.log_start,
         recopy_offset: log.recopy_offset,
         open_transactions: (is_empty && next > Offset(0)).then(|| Box::new(log.producers.below(next, 0))),
-        endorsements: endorsing.endorsements.since(log.high_watermark.into()).collect(),
+        // The log may have been emptied since this epoch began.
+        endorsements: inherited.chain(log.live_endorsements()).collect(),
     };
     if is_empty {
         // An empty log has no records that could diverge, but it must not begin beyond the leader's log end.

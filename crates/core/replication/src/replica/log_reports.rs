@@ -23,7 +23,7 @@ pub(super) struct Reporting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClaimedLog {
     pub end: Offset,
-    /// The leader epoch of the last record; `NONE` in an empty log.
+    /// The leader epoch of the last record; usually `NONE` in an empty log, see [`crate::Endorsements::claim`].
     pub last_epoch: LeaderEpoch,
     /// A later leader epoch that began with exactly this log. For an emptied log, the epoch of the last deleted record.
     pub endorsed_epoch: Option<LeaderEpoch>,
@@ -37,10 +37,16 @@ impl Replica {
             Some(view) if self.fault.is_some() => self.log.counted(view.settings.durability).max(self.log.recovered),
             _ => self.log.written,
         };
+        self.claim(end)
+    }
+
+    fn claim(&self, end: Offset) -> ClaimedLog {
+        let held = self.log.epochs.last_record_epoch(end);
+        let (last_epoch, endorsed_epoch) = self.log.endorsements.claim(held, end);
         ClaimedLog {
             end,
-            last_epoch: self.log.epochs.last_record_epoch(end),
-            endorsed_epoch: self.log.endorsed_epoch(end),
+            last_epoch,
+            endorsed_epoch,
         }
     }
 
@@ -79,11 +85,12 @@ impl Replica {
         };
         if reporting.next_at <= now {
             reporting.next_at = now + REPORT_INTERVAL.min(view.settings.lag_time_max);
+            let claimed = self.claim(if is_unreadable { Offset(0) } else { self.log.written });
             effects.push(Effect::ReportLog(LogReport {
                 leader_epoch: view.leader_epoch,
-                last_epoch: self.log.last_epoch(),
-                endorsed_epoch: self.endorsed_epoch().filter(|_| !is_unreadable),
-                end: if is_unreadable { Offset(0) } else { self.log.written },
+                last_epoch: claimed.last_epoch,
+                endorsed_epoch: claimed.endorsed_epoch,
+                end: claimed.end,
                 is_overdue: reporting.overdue_at <= now,
                 finding,
             }));

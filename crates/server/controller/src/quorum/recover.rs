@@ -203,7 +203,7 @@ impl fmt::Display for Plan {
         match &self.source.log {
             LogSource::Entries(count) => writeln!(
                 f,
-                "log: {count} {} after it, up to entry {}",
+                "log: {count} {}, up to entry {}",
                 if *count == 1 { "entry" } else { "entries" },
                 self.source.last_index
             )?,

@@ -4,7 +4,8 @@ use klamm_types::{BrokerEpoch, HighWatermark, LeaderEpoch, LogStartOffset, NodeI
 
 use super::{Stage, answer, answered, plain, subscribed, truncated};
 use crate::{
-    Acknowledge, Acks, Effect, Endorsement, Endorsements, Event, ReplaceReason, SubscribeAnswer, SubscriptionNumber,
+    Acknowledge, Acks, Effect, Endorsement, Endorsements, Event, OpenedLog, ReplaceReason, SubscribeAnswer,
+    SubscriptionNumber,
 };
 
 fn endorsement(epoch: i32, end: i64) -> Endorsement {
@@ -17,6 +18,13 @@ fn endorsement(epoch: i32, end: i64) -> Endorsement {
 
 fn endorsed_in(epoch: i32) -> Endorsements {
     Endorsements::from_iter([endorsement(epoch, 10)])
+}
+
+fn emptied() -> Endorsement {
+    Endorsement {
+        last_epoch: LeaderEpoch::NONE,
+        ..endorsement(1, 10)
+    }
 }
 
 fn accepted_with(high_watermark: i64, endorsements: Endorsements) -> SubscribeAnswer {
@@ -207,18 +215,14 @@ fn an_emptied_log_keeps_the_epoch_of_its_last_record() {
     let mut stage = endorsing(10);
     let ahead = endorsement(4, 12);
     stage.follow(2, 5);
-    stage.replica.log.endorsements = Endorsements::from_iter([endorsement(3, 10), ahead]);
+    stage.replica.log.endorsements = Endorsements::from_iter([endorsement(3, 9), ahead]);
     let mut delete_below = |offset| {
         let log_start = LogStartOffset(offset);
         let mut effects = stage.step(Event::LogStartAdvanced { log_start });
         effects.retain(|effect| matches!(effect, Effect::StoreEndorsements(_)));
         effects
     };
-    let emptied = Endorsement {
-        last_epoch: LeaderEpoch::NONE,
-        ..endorsement(1, 10)
-    };
-    let stored = Endorsements::from_iter([emptied, ahead]);
+    let stored = Endorsements::from_iter([emptied(), ahead]);
     assert_eq!(delete_below(9), []);
     assert_eq!(delete_below(10), [Effect::StoreEndorsements(stored)]);
     assert_eq!(delete_below(10), []);
@@ -233,4 +237,44 @@ fn an_emptied_log_with_a_full_list_stores_its_epoch() {
     let log_start = LogStartOffset(10);
     stage.step(Event::LogStartAdvanced { log_start });
     assert_eq!(stage.replica.endorsed_epoch(), Some(LeaderEpoch(1)));
+}
+
+#[test]
+fn emptying_a_log_does_not_lower_its_rank() {
+    let mut stage = endorsing(10);
+    stage.follow(2, 5);
+    stage.replica.log.endorsements = endorsed_in(3);
+    let before = stage.replica.claimed_log();
+    let log_start = LogStartOffset(10);
+    stage.step(Event::LogStartAdvanced { log_start });
+    assert_eq!(stage.replica.last_epoch(), LeaderEpoch::NONE);
+    assert_eq!(stage.replica.claimed_log(), before);
+}
+
+#[test]
+fn a_replica_that_joins_an_emptied_log_gets_its_rank() {
+    for endorsements in [Endorsements::default(), endorsed_in(3)] {
+        let mut leader = endorsing(10);
+        leader.replica.log.endorsements = endorsements;
+        leader.lead(5);
+        let log_start = LogStartOffset(10);
+        leader.step(Event::LogStartAdvanced { log_start });
+        let answer = leader
+            .subscribe(2, 1, 10, -1)
+            .into_iter()
+            .find_map(|effect| match effect {
+                Effect::AnswerSubscribe(answered) => Some(answered.answer),
+                _ => None,
+            });
+
+        let mut follower = Stage::open(OpenedLog {
+            log_start,
+            log_end: Offset(10),
+            flushed: Offset(10),
+            ..OpenedLog::default()
+        });
+        let (number, ..) = subscribed(&follower.follow(2, 5));
+        follower.step(answered(number, answer.unwrap()));
+        assert_eq!(follower.replica.claimed_log(), leader.replica.claimed_log());
+    }
 }

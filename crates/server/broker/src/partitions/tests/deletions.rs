@@ -4,7 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_log::SimDisk;
-use klamm_types::{ErrorCode, LogStartOffset, Offset, TopicPartition};
+use klamm_metadata::feature;
+use klamm_metadata_records::metadata as schema;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_types::{ErrorCode, LeaderEpoch, LogStartOffset, Offset, TopicPartition};
 
 use super::harness::*;
 use crate::api::{DeleteRecordsRequest, PartitionError};
@@ -100,5 +103,26 @@ async fn only_the_leader_deletes_and_only_committed_records() {
         ErrorCode::OffsetOutOfRange
     );
     assert_eq!(log_start(cluster.node(0)).await, LogStartOffset(0));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_joins_an_emptied_log_stores_its_epoch() {
+    let (mut cluster, _disks) = five_records().await;
+    let level = Record::FeatureLevel(schema::FeatureLevel {
+        name: feature::METADATA_LEVEL.to_owned(),
+        level: feature::INTEGRITY_LEVEL,
+    });
+    cluster.change(|meta| meta.apply(vec![level])).await;
+    cluster.take(2).stop().await;
+    cluster.change(|meta| meta.fence(2)).await;
+    cluster.change(|meta| meta.change(ORDERS, None, &[0, 1])).await;
+    cluster.empty_disk(2);
+    assert_eq!(delete(cluster.node(0), ORDERS, None).await, Ok(LogStartOffset(5)));
+    cluster.add(2, LastStop::Unclean).await;
+    cluster.wait_for_isr(ORDERS, &[0, 1, 2]).await;
+    let status = cluster.node(2).partitions.statuses().await.remove(0);
+    assert_eq!(status.log_end_offset, Offset(5));
+    assert_eq!(status.endorsed_epoch, Some(LeaderEpoch(0)));
     cluster.stop().await;
 }
