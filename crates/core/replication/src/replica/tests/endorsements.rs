@@ -275,6 +275,7 @@ fn a_replica_that_joins_an_emptied_log_gets_its_rank() {
         });
         let (number, ..) = subscribed(&follower.follow(2, 5));
         follower.step(answered(number, answer.unwrap()));
+        assert!(follower.replica.claimed_log().endorsed_epoch.is_some());
         assert_eq!(follower.replica.claimed_log(), leader.replica.claimed_log());
     }
 }
