@@ -12,10 +12,11 @@ use klamm_tiering::survey::{
 use klamm_tiering::{
     Address, Footer, FormatError, KeyName, Manifest, ObjectEntry, PartitionPrefix, ProducerState, TopicDescription,
 };
-use klamm_types::{Offset, ProducerId, TopicPartition};
+use klamm_types::{Offset, ProducerId, TopicPartition, Uuid};
 
 use super::catalog::View;
-use super::{Copies, Depth};
+use super::{Copies, Depth, clusters};
+use crate::restore::lineage::Lineage;
 use crate::restore::log::{SourceLog, batches_of};
 use crate::{Entry, keys};
 
@@ -72,12 +73,12 @@ fn offsets_of(key: &str) -> Option<Range<Offset>> {
 pub async fn log(store: &dyn Objects, located: &Located, from: Offset) -> Result<SourceLog, StoreError> {
     let (prefix, mut log) = match located {
         Located::Nowhere => return Ok(SourceLog::default()),
-        Located::Entry(prefix, entry) => (prefix, of_entry(store, prefix.partition, entry, from).await?),
+        Located::Entry(prefix, entry) => (prefix, of_entry(store, *prefix, entry, from).await?),
         Located::Manifest(prefix, key) => {
             let intact = found(manifest(store, key).await)?.ok();
-            (prefix, of_tier(store, prefix.partition, intact, from).await?)
+            (prefix, of_tier(store, *prefix, intact, from).await?)
         }
-        Located::Unlisted(prefix, _) => (prefix, of_tier(store, prefix.partition, None, from).await?),
+        Located::Unlisted(prefix, _) => (prefix, of_tier(store, *prefix, None, from).await?),
     };
     prefer_copies(store, *prefix, &mut log.objects[..log.tiered]).await?;
     Ok(log)
@@ -85,7 +86,7 @@ pub async fn log(store: &dyn Objects, located: &Located, from: Offset) -> Result
 
 async fn of_entry(
     store: &dyn Objects,
-    partition: TopicPartition,
+    prefix: PartitionPrefix,
     entry: &Entry,
     from: Offset,
 ) -> Result<SourceLog, StoreError> {
@@ -100,28 +101,29 @@ async fn of_entry(
     let tier = Manifest {
         listing: index.tier.clone(),
         end: index.tiered_end().unwrap_or(bounds.log_start),
-        ..Manifest::empty(partition, TopicDescription::default(), bounds.log_start)
+        ..Manifest::empty(prefix.partition, TopicDescription::default(), bounds.log_start)
     };
-    let tier = tiered_objects(store, &tier, from).await?;
+    let tier = tiered_objects(store, prefix.generation, &tier, from).await?;
     SourceLog::of_index(bounds, index, tier, from).map_err(StoreError::format(key))
 }
 
 async fn of_tier(
     store: &dyn Objects,
-    partition: TopicPartition,
+    prefix: PartitionPrefix,
     intact: Option<Manifest>,
     from: Offset,
 ) -> Result<SourceLog, StoreError> {
     let manifest = match intact {
         Some(manifest) => manifest,
-        None => rebuild_for_reader(store, partition).await?,
+        None => rebuild_for_reader(store, prefix.partition).await?,
     };
-    let tier = tiered_objects(store, &manifest, from).await?;
+    let tier = tiered_objects(store, prefix.generation, &manifest, from).await?;
     SourceLog::of_manifest(manifest, tier, from).map_err(StoreError::format("the manifest"))
 }
 
 async fn tiered_objects(
     store: &dyn Objects,
+    generation: Uuid,
     manifest: &Manifest,
     from: Offset,
 ) -> Result<Vec<ObjectEntry>, StoreError> {
@@ -129,14 +131,20 @@ async fn tiered_objects(
     if let Ok(objects) = found(flatten(store, &manifest.listing, from).await)? {
         return Ok(objects);
     }
-    let rebuilt = rebuild(
-        store,
-        manifest.partition,
-        Some(from..manifest.end),
-        Some(manifest.clone()),
-        &Evidence::default(),
-    )
-    .await?;
+    let rebuild_from = async |lineage| {
+        let evidence = Evidence {
+            lineage,
+            ..Evidence::default()
+        };
+        let (wanted, known) = (Some(from..manifest.end), Some(manifest.clone()));
+        rebuild(store, manifest.partition, wanted, known, &evidence).await
+    };
+    // Another branch comes last: a rollback may have abandoned it, but a quorum recovery may have adopted its objects.
+    let lineage = Lineage::ancestry(generation, &clusters::roots(store).await?);
+    let rebuilt = match found(rebuild_from(Some(lineage)).await)? {
+        Ok(rebuilt) => rebuilt,
+        Err(_) => rebuild_from(None).await?,
+    };
     Ok(rebuilt.listing.objects)
 }
 

@@ -46,7 +46,7 @@ pub async fn rebuild_for_reader(store: &dyn Objects, partition: TopicPartition) 
 }
 
 /// A manifest without pages for the `wanted` offsets, or else for as many as the objects cover and `evidence` allows.
-/// It builds on `known`, on the newest intact manifest, or on the list of the inherited objects.
+/// It builds on `known` or on the newest intact manifest, and on the list of the inherited objects.
 ///
 /// # Errors
 /// The store failed, or a wanted offset is in no object.
@@ -58,25 +58,22 @@ pub async fn rebuild(
     evidence: &Evidence,
 ) -> Result<Manifest, StoreError> {
     let mut listed = list_partition(store, partition).await?;
+    listed.retain(|object| evidence.admits(&object.key));
     // A name begins with the leader epoch.
     listed.sort_by_cached_key(|object| object.key.rsplit('/').next().map(str::to_owned));
     if known.is_none() {
         known = newest_intact(store, &listed, |name| matches!(name, KeyName::Manifest { .. })).await?;
     }
-    let mut inherited = Vec::new();
-    if known.is_none() {
-        known = newest_intact(store, &listed, |name| matches!(name, KeyName::Inherited { .. })).await?;
-        inherited.extend(
-            known
-                .iter_mut()
-                .flat_map(|first| std::mem::take(&mut first.listing).objects),
-        );
-    }
-    let mut rebuilt = known.unwrap_or_else(|| Manifest::empty(partition, TopicDescription::default(), Offset(0)));
+    // An intact manifest needs that list too, because its lost page may have named inherited objects.
+    let mut first = newest_intact(store, &listed, |name| matches!(name, KeyName::Inherited { .. })).await?;
+    let inherited = first.as_mut().map(|first| std::mem::take(&mut first.listing).objects);
+    let inherited = inherited.unwrap_or_default();
+    let empty = || Manifest::empty(partition, TopicDescription::default(), Offset(0));
+    let mut rebuilt = known.or(first).unwrap_or_else(empty);
     let mut by_end = candidates(store, &listed, &std::mem::take(&mut rebuilt.listing)).await?;
     // The heir may have copied an object since, and the original may be gone.
-    for entry in inherited {
-        by_end.entry(entry.end).or_insert(Candidate::Described(entry));
+    for entry in &inherited {
+        by_end.entry(entry.end).or_insert(Candidate::Described(entry.clone()));
     }
     // The successor of an intact manifest must keep that manifest's records, even if a later object is lost too.
     let keeps_start = evidence.missing_manifest.is_some() && rebuilt.log_start < rebuilt.end;
@@ -107,7 +104,7 @@ pub async fn rebuild(
     rebuilt.expiries.clear();
     rebuilt.epochs.truncate(range.end);
     rebuilt.count(None);
-    let is_foreign = |object: &ObjectEntry| object.address.bucket.is_some();
+    let is_foreign = |object: &ObjectEntry| object.address.bucket.is_some() || inherited.contains(object);
     if rebuilt.listing.objects.iter().any(is_foreign) {
         rebuilt.inherited_bytes = rebuilt.inherited_bytes.max(1);
     }

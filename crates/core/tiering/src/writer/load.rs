@@ -118,6 +118,12 @@ impl Writer {
         if self.pointer.log_start < self.pointer.end {
             (evidence.tiered_end, evidence.pointer_epoch) = (self.pointer.end, Some(self.pointer.last_epoch));
         }
+        // An adopted manifest may list the objects of another branch. They count as inherited until they are copied.
+        let has_own_manifest = (self.pointer.manifest.clone()).is_some_and(|key| self.is_own(&Address::own(key)));
+        if has_own_manifest && self.pointer.inherited_bytes == 0 && !self.loader.is_adopting() {
+            let ancestors = self.policy.ancestors.iter().copied();
+            evidence.lineage = Some(ancestors.chain([self.prefix.generation]).collect());
+        }
         if let Some(log) = &self.log {
             evidence.local = log.local_start..log.segments.last().map_or(log.high_watermark, |last| last.end);
             evidence.epochs = log.epochs.clone();
