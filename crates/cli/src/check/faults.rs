@@ -23,6 +23,8 @@ const PAUSE_TIME: Duration = Duration::from_millis(2500);
 const PACE: Duration = Duration::from_millis(250);
 /// The time for the writes that are under way when a commit fails.
 const WRITE_TIME: Duration = Duration::from_millis(100);
+/// How long a busy node may take to acknowledge a write that is already readable.
+const ACK_DELAY_MAX: Duration = Duration::from_secs(2);
 pub const POLL: Duration = Duration::from_millis(10);
 /// Clients do not retry this error, and it does not blame the record, so a program has no reason to drop the record.
 pub const FINAL_ERROR: &str = "UNKNOWN_SERVER_ERROR";
@@ -222,8 +224,8 @@ impl Session<'_> {
         self.control.inject_any(fault).await?;
         self.topics.send(self.records()).await?;
         self.catch_up().await?;
-        if step.fault == Fault::FailCommit {
-            self.await_hit(self.commit_delay).await?;
+        if let Some(delay) = self.hit_delay(step.fault) {
+            self.await_hit(delay).await?;
         }
         if self.clear_faults().await? {
             return self.catch_up().await;
@@ -231,6 +233,15 @@ impl Session<'_> {
         self.topics.history.timeline.remove(entry);
         self.missed(step, missed);
         Ok(())
+    }
+
+    /// How long after the outputs a fault may still fire. An output is readable before its write is acknowledged.
+    fn hit_delay(&self, fault: Fault) -> Option<Duration> {
+        match fault {
+            Fault::FailCommit => Some(self.commit_delay),
+            Fault::LoseAck => Some(ACK_DELAY_MAX),
+            _ => None,
+        }
     }
 
     async fn break_leader(&mut self, step: &Step, action: Action, topic: &str) -> Result<(), Stop> {
