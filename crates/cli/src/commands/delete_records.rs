@@ -39,13 +39,15 @@ fn delete_before(text: &str) -> Result<DeleteBefore, String> {
 /// Prints where each partition begins, and then reports the partitions that failed.
 pub async fn run(common: &Common, admin: &Admin, args: &Args) -> Result<(), Failure> {
     let name = args.name.as_str();
-    let partitions = match args.partition {
-        Some(partition) => vec![PartitionId(partition)],
-        None => {
-            let described = admin.describe_topic(name).await?.partitions;
-            described.iter().map(|one| PartitionId(one.partition)).collect()
+    let described = admin.describe_topic(name).await?.partitions;
+    let mut partitions: Vec<_> = described.iter().map(|one| PartitionId(one.partition)).collect();
+    if let Some(wanted) = args.partition.map(PartitionId) {
+        // The client would retry an unknown partition until its timeout.
+        if !partitions.contains(&wanted) {
+            return Err(Failure::refused(format!("topic {name} has no partition {wanted}")));
         }
-    };
+        partitions = vec![wanted];
+    }
     if args.preview.is_dry_run() {
         let actions = join_all(partitions.iter().map(|&partition| action(admin, args, partition))).await;
         let actions: Result<Vec<_>, _> = actions.into_iter().filter_map(Result::transpose).collect();

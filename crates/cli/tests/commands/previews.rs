@@ -114,6 +114,7 @@ fn dry_runs_predict_refusals(dev: &Dev) {
     for (line, code) in [
         ("topic delete absent", 4),
         ("topic delete-records eu-orders --before 4", 4),
+        ("topic delete-records eu-orders --before 0 --partition 70", 4),
         ("topic alter eu-orders cleanup.policy=never", 4),
         ("topic alter eu-orders retention.ms=1GiB", 2),
         ("topic alter eu-orders --partitions 1", 4),
