@@ -44,16 +44,21 @@ fn seeds_elect_one_successor_in_every_environment() {
         Some(_) => &Environment::ALL[..],
         None => &[Environment::DistantWithSlowDisks],
     };
+    let (mut failovers, mut repeated) = (0, 0);
     for seed in seeds().step_by(10) {
         for &environment in environments {
             for (ending, local_max) in [(Ending::Killed, 700), (Ending::Silent, 2_000)] {
                 print!("seed {seed}, {environment:?}, {ending:?}: ");
-                let took = run_failover(seed, environment, ending).unwrap_or_else(|failure| panic!("{failure}"));
-                println!("{took:?}");
-                assert!(took < Duration::from_millis(local_max) + environment.commit_time() * 20);
+                let failover = run_failover(seed, environment, ending).unwrap_or_else(|failure| panic!("{failure}"));
+                println!("{failover:?}");
+                assert!(failover.took < Duration::from_millis(local_max) + environment.commit_time() * 20);
+                failovers += 1;
+                repeated += usize::from(failover.is_repeated);
             }
         }
     }
+    println!("{repeated} of {failovers} failovers needed a second election");
+    assert!(repeated <= failovers / 200, "second elections must stay rare");
 }
 
 fn summarize(reports: &[Report], seconds: f64) {

@@ -56,8 +56,16 @@ pub enum Ending {
     Silent,
 }
 
-/// Founds a quorum of three, and lets its leader fail. Returns the time of the failover to its only successor.
-pub fn run_failover(seed: u64, environment: Environment, ending: Ending) -> Result<Duration, String> {
+#[derive(Debug)]
+pub struct Failover {
+    /// The time until the successor's first write.
+    pub took: Duration,
+    /// The other survivor's timeout expired during the election, and its campaign deposed the first winner.
+    pub is_repeated: bool,
+}
+
+/// Founds a quorum of three, and lets its leader fail.
+pub fn run_failover(seed: u64, environment: Environment, ending: Ending) -> Result<Failover, String> {
     let _simulation = Simulation::begin(seed, None);
     let plan = Plan {
         founders: 3,
@@ -151,8 +159,8 @@ impl World {
         self.environment = environment;
     }
 
-    /// Kills the leader or cuts it off, and waits for its successor's first write. Returns the time until then.
-    fn fail_over(&mut self, ending: Ending) -> Result<Duration, String> {
+    /// Kills the leader or cuts it off, and waits for its successor's first write.
+    fn fail_over(&mut self, ending: Ending) -> Result<Failover, String> {
         self.until_written(WRITES_AFTER)?;
         let old = self.leader().ok_or("no controller is active")?;
         let began = self.at_ms;
@@ -171,10 +179,13 @@ impl World {
         self.until_written(1)?;
         let took = Duration::from_millis(self.at_ms - began);
         self.until_written(WRITES_AFTER)?;
-        match self.judge.leaderships() {
-            2 => Ok(took),
-            count => Err(format!("{count} leaderships instead of 2")),
-        }
+        let is_repeated = match (self.judge.leaderships(), ending) {
+            (2, _) => false,
+            // After a kill the survivors take turns, but after silence only random timeouts keep them apart.
+            (3, Ending::Silent) => true,
+            (count, _) => return Err(format!("{count} leaderships instead of 2")),
+        };
+        Ok(Failover { took, is_repeated })
     }
 
     fn until_written(&mut self, writes: u64) -> Result<(), String> {
