@@ -50,6 +50,8 @@ const fn seeds_for(bug: Bug) -> u64 {
         Bug::TrustDeposedShareLeader | Bug::DeliverWithoutLease => 2 * SEEDS,
         // Shows only if the lost file is the first segment, and its broker restarts before the repair.
         Bug::TakeAbsenceForDeletion => 4 * SEEDS,
+        // Shows in about one seed of a hundred.
+        Bug::ForgiveGapAfterReuse => 4 * SEEDS,
         _ => SEEDS,
     }
 }
