@@ -64,8 +64,8 @@ async fn inject_and_check(fault: &Fault, testbed: &mut Testbed, round: usize) ->
     let mut load = load(fault, testbed, &topic);
     let cast = cast(&load, fault.shape).await?;
     let controller = cast.controller;
-    // The controller blames nobody if several brokers have been sick lately.
-    let turn = if fault.demotes() { 0 } else { round };
+    // If two brokers are slow within seconds, the controller blames neither, or the one that has just recovered.
+    let turn = if may_demote(fault, 0) { 0 } else { round };
     let Plan { victims, assignments } = plan(fault.target, &cast, load.partitions, turn);
     load.assignments = assignments;
     let ledger = Arc::new(Ledger::new(load.partitions, fault.with_group));

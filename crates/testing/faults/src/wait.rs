@@ -40,8 +40,15 @@ pub async fn steady(run: &Run, more: u64, otherwise: &'static str) -> anyhow::Re
 }
 
 /// Waits until all replicas of all partitions are in sync and every voter has caught up, so that the next fault hits a
-/// healthy cluster. Automatic demotions are ended, because their probation would take a minute.
+/// healthy cluster.
 pub async fn in_sync(admin: &Admin, topic: &str) -> anyhow::Result<()> {
+    without_probation(admin, recovered(admin, topic)).await?;
+    // A broker that has lost only its leaderships is in sync.
+    eventually(|| undemote(admin)).await.context("ending demotions")
+}
+
+/// Ends automatic demotions during a wait for a broker's recovery, because their probation would take a minute.
+pub async fn without_probation<T>(admin: &Admin, recovery: impl Future<Output = T>) -> T {
     let keep_undemoting = async {
         loop {
             sleep(POLL_INTERVAL).await;
@@ -50,11 +57,9 @@ pub async fn in_sync(admin: &Admin, topic: &str) -> anyhow::Result<()> {
         }
     };
     tokio::select! {
-        outcome = recovered(admin, topic) => outcome?,
-        () = keep_undemoting => {}
+        outcome = recovery => outcome,
+        never = keep_undemoting => never,
     }
-    // A broker that has lost only its leaderships is in sync.
-    eventually(|| undemote(admin)).await.context("ending demotions")
 }
 
 /// Ends the controller's demotions of brokers that have recovered. Fails while a broker is still slow.

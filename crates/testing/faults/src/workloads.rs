@@ -20,6 +20,7 @@ use crate::rack_reader::RackReader;
 use crate::scene::Scene;
 use crate::storage;
 use crate::transactions::Transactions;
+use crate::wait::without_probation;
 
 /// The additional workloads of one fault.
 pub struct Workloads {
@@ -92,7 +93,10 @@ impl Workloads {
                 };
                 baseline.jump(scene, offset_seconds).await
             }
-            Step::ReadFromVictim => self.rack_reader(scene).await?.read_from_victim(scene).await,
+            Step::ReadFromVictim => {
+                let reader = self.rack_reader(scene).await?;
+                without_probation(&scene.client.admin(), reader.read_from_victim(scene)).await
+            }
             Step::ReadToEnd => self.rack_reader(scene).await?.read_to_end().await,
             Step::DelayEndTxn(_) => self.delayed_ends.as_ref().context("no relay runs")?.inject().await,
             Step::DeliveriesBack => self.queue()?.deliveries_back().await,
