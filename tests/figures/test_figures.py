@@ -88,12 +88,15 @@ class Figures(unittest.TestCase):
         self.assertEqual(self.read("README.md"), before)
         self.assertIn(f"but {RESULTS} is for", self.error("--check"))
 
-    def test_a_figure_of_another_build_or_of_fewer_runs_gets_its_own_table(self):
+    def test_the_readme_takes_no_figure_of_another_build(self):
         self.replace(LATENCIES, "\tKlamm 0.", "\tKlamm 9.")
-        self.change_result("pause-leader", "Apache Kafka", {"runs": "1"})
-        self.assertEqual(self.error(), "")
-        self.assertRegex(self.read("README.md"), r"\| Klamm 9\..*\n.*\n.*disk turns slow.*\n\n")
-        self.assertRegex(self.read("README.md"), r"a single run.*\n.*\n.*a leader freezes.*\n\n")
+        self.assertIn(f"but {LATENCIES} is for Klamm 9.", self.error("--check"))
+        self.change_result("pause-leader", "Apache Kafka", {"system": "Apache Kafka 3.0.0"})
+        self.assertRegex(self.error("--check"), f"but {RESULTS} is for .*Apache Kafka 3.0.0")
+
+    def test_the_readme_takes_no_figure_of_too_few_runs(self):
+        self.change_result("pause-leader", "Apache Kafka", {"runs": "2"})
+        self.assertIn("fewer than 3 runs of pause-leader", self.error("--check"))
 
     def test_a_new_way_to_lose_records_must_be_described(self):
         self.change_result("kill-two", "Klamm", {"allowed loss": "1"})
