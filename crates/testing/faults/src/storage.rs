@@ -22,13 +22,9 @@ pub async fn second_disk_offline(scene: Scene<'_>) -> anyhow::Result<()> {
             !spared.is_empty() && !hit.is_empty(),
             "node {victim} has all its replicas on one disk"
         );
-        // The controller may demote the whole broker before a hung disk goes offline.
-        let mut brokers = scene.client.admin().describe_broker_health().await?.into_iter();
-        let is_demoted = brokers.any(|health| health.broker == node && health.demoted_by_controller.is_some());
         for one in spared {
-            let is_untouched = one.leader_epoch == 0 && one.isr.contains(&node);
-            let is_expected = one.offline.is_empty() && (is_untouched || is_demoted);
-            ensure!(is_expected, "a partition on the healthy disk was affected: {one:?}");
+            let is_untouched = one.leader_epoch == 0 && one.isr.contains(&node) && one.offline.is_empty();
+            ensure!(is_untouched, "a partition on the healthy disk was affected: {one:?}");
         }
     }
     Ok(())

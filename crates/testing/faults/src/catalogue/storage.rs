@@ -6,9 +6,9 @@ use crate::fault::{Fault, Need, Step, Target, Trouble};
 
 /// A failed directory stays offline until its node is restarted.
 macro_rules! loses_a_disk {
-    ($trouble:expr) => {
+    ($($first:expr),+) => {
         &[
-            Step::Trouble($trouble),
+            $($first,)+
             Step::WritesBack,
             Step::SecondDiskOffline,
             Step::Mend,
@@ -40,14 +40,25 @@ const SHORT_OUTAGE: Duration = Duration::from_secs(3);
 pub const FAULTS: &[Fault] = &[
     Fault {
         need: Need::TwoDisks,
-        ..Fault::new(58, "dead-disk", Target::Leader, loses_a_disk!(Trouble::Dead))
+        ..Fault::new(
+            58,
+            "dead-disk",
+            Target::Leader,
+            loses_a_disk!(Step::Trouble(Trouble::Dead)),
+        )
     }
     .within(300)
     .quick(),
     Fault {
         need: Need::TwoDisks,
         settings: &["data_dir_hang_timeout_ms=5000"],
-        ..Fault::new(59, "hung-disk", Target::Leader, loses_a_disk!(Trouble::Hang))
+        // A demotion would move the healthy disk's leaders too.
+        ..Fault::new(
+            59,
+            "hung-disk",
+            Target::Leader,
+            loses_a_disk!(Step::SlowBrokerAction("report"), Step::Trouble(Trouble::Hang)),
+        )
     }
     .within(4000),
     Fault {
