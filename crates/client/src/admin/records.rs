@@ -43,7 +43,7 @@ impl Admin {
     ///
     /// # Errors
     /// The partition is unknown, has no leader for `api_timeout`, or does not reach the offset, or its topic is internal
-    /// or only compacted.
+    /// or read-only or only compacted.
     pub async fn delete_records(
         &self,
         topic: &str,
@@ -62,9 +62,9 @@ impl Admin {
                     "the topic holds the schema registry's data; deleting its records needs the cluster setting \
                      klamm.schemas.protection.enable=false and a cleanup.policy that includes delete",
                 ),
-                Some(ErrorCode::PolicyViolation) => {
-                    Some("the topic is compacted, and its cleanup.policy does not include delete")
-                }
+                Some(ErrorCode::PolicyViolation) => Some(
+                    "the topic is a read-only mirror, or is compacted and its cleanup.policy does not include delete",
+                ),
                 Some(ErrorCode::UnsupportedVersion) => {
                     Some("the cluster's metadata level does not support DeleteRecords")
                 }

@@ -8,6 +8,7 @@ use klamm_metadata::image::{Resource, TierPointer};
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::requests::TierPointerCommit;
 use klamm_replication::Access;
+use klamm_tiering::keys::generation_of;
 use klamm_tiering::writer::{BackupHold, Commit, CommitOutcome, CopyRules, Limits, Policy, Retention, Setup};
 use klamm_tiering::{PartitionPrefix, Pointer, TopicDescription};
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, PartitionId, Timestamp, TopicPartition, Uuid};
@@ -71,7 +72,24 @@ pub fn setup(image: &Image, term: Term, limits: Limits, random: u64) -> Setup {
             Some(_) => ancestors(image).collect(),
             None => Vec::new(),
         },
+        falls_back_on_pointer: carried_into(image, partition).is_some(),
     }
+}
+
+/// Shortens the cluster's [adoption order](klamm_tiering::Root::adoption_order) for one partition. If a reclaim has
+/// carried the pointer into a new generation, the later manifests of the earlier generations are abandoned.
+pub fn adoption_order(image: &Image, partition: TopicPartition, mut order: Vec<Uuid>) -> Vec<Uuid> {
+    let oldest = carried_into(image, partition);
+    if let Some(position) = order.iter().position(|&generation| Some(generation) == oldest) {
+        order.truncate(position + 1);
+    }
+    order
+}
+
+/// The generation of a pointer that still names a manifest of an earlier generation.
+fn carried_into(image: &Image, partition: TopicPartition) -> Option<Uuid> {
+    let pointer = image.tier_pointer(partition)?;
+    (generation_of(&pointer.manifest)? != pointer.generation).then_some(pointer.generation)
 }
 
 /// `None` if the partition is no longer tiered.

@@ -1,7 +1,5 @@
 //! Finds the clusters in a bucket. Several clusters may share a prefix, so a guess could restore the wrong one.
 
-use std::collections::BTreeSet;
-
 use klamm_tiering::Root;
 use klamm_types::Uuid;
 
@@ -27,13 +25,6 @@ impl Lineage {
         };
         // The limit ends a cycle, which only a damaged bucket has.
         Lineage(std::iter::successors(Some(newest), parent).take(roots.len()).collect())
-    }
-
-    /// A generation and its ancestors.
-    pub fn ancestry(generation: Uuid, roots: &[Root]) -> BTreeSet<Uuid> {
-        let root = roots.iter().find(|root| root.generation == generation);
-        let lineage = root.map(|&root| Lineage::ending_at(root, roots).generations());
-        lineage.into_iter().flatten().chain([generation]).collect()
     }
 
     /// Every cluster, and each branch of one.

@@ -12,11 +12,10 @@ use klamm_tiering::survey::{
 use klamm_tiering::{
     Address, Footer, FormatError, KeyName, Manifest, ObjectEntry, PartitionPrefix, ProducerState, TopicDescription,
 };
-use klamm_types::{Offset, ProducerId, TopicPartition, Uuid};
+use klamm_types::{Offset, ProducerId, TopicPartition};
 
 use super::catalog::View;
-use super::{Copies, Depth, clusters};
-use crate::restore::lineage::Lineage;
+use super::{Copies, Depth};
 use crate::restore::log::{SourceLog, batches_of};
 use crate::{Entry, keys};
 
@@ -30,7 +29,7 @@ const BLOCK_BYTES_MAX: u64 = 128 << 20;
 pub enum Located {
     Entry(PartitionPrefix, Entry),
     Manifest(PartitionPrefix, String),
-    /// The folder has so many data objects, but no manifest.
+    /// The folder has so many data objects and forks, but no manifest.
     Unlisted(PartitionPrefix, usize),
     Nowhere,
 }
@@ -55,7 +54,8 @@ pub async fn locate(store: &dyn Objects, view: &View, partition: TopicPartition)
         if let Some(key) = newest_manifest(keys.clone()) {
             return Ok(Located::Manifest(prefix, key.to_owned()));
         }
-        if let count @ 1.. = keys.filter_map(offsets_of).count() {
+        let proves_tier = |name: &KeyName| matches!(name, KeyName::Data { .. } | KeyName::Fork { .. });
+        if let count @ 1.. = keys.filter_map(KeyName::parse).filter(proves_tier).count() {
             return Ok(Located::Unlisted(prefix, count));
         }
     }
@@ -103,7 +103,7 @@ async fn of_entry(
         end: index.tiered_end().unwrap_or(bounds.log_start),
         ..Manifest::empty(prefix.partition, TopicDescription::default(), bounds.log_start)
     };
-    let tier = tiered_objects(store, prefix.generation, &tier, from).await?;
+    let tier = tiered_objects(store, prefix, &tier, from).await?;
     SourceLog::of_index(bounds, index, tier, from).map_err(StoreError::format(key))
 }
 
@@ -115,15 +115,15 @@ async fn of_tier(
 ) -> Result<SourceLog, StoreError> {
     let manifest = match intact {
         Some(manifest) => manifest,
-        None => rebuild_for_reader(store, prefix.partition).await?,
+        None => rebuild_for_reader(store, prefix).await?,
     };
-    let tier = tiered_objects(store, prefix.generation, &manifest, from).await?;
+    let tier = tiered_objects(store, prefix, &manifest, from).await?;
     SourceLog::of_manifest(manifest, tier, from).map_err(StoreError::format("the manifest"))
 }
 
 async fn tiered_objects(
     store: &dyn Objects,
-    generation: Uuid,
+    prefix: PartitionPrefix,
     manifest: &Manifest,
     from: Offset,
 ) -> Result<Vec<ObjectEntry>, StoreError> {
@@ -131,20 +131,8 @@ async fn tiered_objects(
     if let Ok(objects) = found(flatten(store, &manifest.listing, from).await)? {
         return Ok(objects);
     }
-    let rebuild_from = async |lineage| {
-        let evidence = Evidence {
-            lineage,
-            ..Evidence::default()
-        };
-        let (wanted, known) = (Some(from..manifest.end), Some(manifest.clone()));
-        rebuild(store, manifest.partition, wanted, known, &evidence).await
-    };
-    // Another branch comes last: a rollback may have abandoned it, but a quorum recovery may have adopted its objects.
-    let lineage = Lineage::ancestry(generation, &clusters::roots(store).await?);
-    let rebuilt = match found(rebuild_from(Some(lineage)).await)? {
-        Ok(rebuilt) => rebuilt,
-        Err(_) => rebuild_from(None).await?,
-    };
+    let (wanted, known) = (Some(from..manifest.end), Some(manifest.clone()));
+    let rebuilt = rebuild(store, prefix, wanted, known, &Evidence::default()).await?;
     Ok(rebuilt.listing.objects)
 }
 

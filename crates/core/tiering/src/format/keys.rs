@@ -40,9 +40,19 @@ pub enum KeyName {
         epoch: LeaderEpoch,
         sequence: u64,
     },
-    /// A second copy of an heir's first manifest. No listing of the heir's folders would reveal the inherited objects.
+    /// A second copy of an heir's first manifest, with its own pages. No listing of the heir's folders would reveal the
+    /// inherited objects.
     Inherited {
         epoch: LeaderEpoch,
+    },
+    /// The tier continues the objects that `parent` had below `end`, or no earlier objects. After a rollback, the other
+    /// objects of earlier generations can have the same offsets and leader epochs as the tier's, but other records.
+    Fork {
+        epoch: LeaderEpoch,
+        /// The sequence of the generation's first manifest.
+        sequence: u64,
+        end: Offset,
+        parent: Option<Uuid>,
     },
 }
 
@@ -114,7 +124,7 @@ pub(crate) fn manifests<'a>(keys: impl IntoIterator<Item = &'a str>) -> Vec<&'a 
 const REBUILT: u64 = 0;
 
 /// The manifest to adopt among the keys of one folder. A writer stores a manifest before any records, so a folder that
-/// has only records has lost its manifest. The result is then a new key, under which that manifest is rebuilt.
+/// has only records or a fork has lost its manifest. The result is then a new key, under which that manifest is rebuilt.
 ///
 /// Records that all lie above `local_start` are ignored: an interrupted purge leaves such a rest, and adopting that
 /// rest would delete the local records below it.
@@ -124,7 +134,7 @@ pub fn adoptable_manifest<'a>(keys: impl Iterator<Item = &'a str> + Clone, local
     }
     let objects = keys.filter_map(|key| match KeyName::parse(key)? {
         KeyName::Data { epoch, base, .. } => Some((epoch, base, key)),
-        KeyName::Inherited { epoch } => Some((epoch, Offset(0), key)),
+        KeyName::Inherited { epoch } | KeyName::Fork { epoch, .. } => Some((epoch, Offset(0), key)),
         _ => None,
     });
     objects.clone().find(|&(_, base, _)| base <= local_start)?;
@@ -218,6 +228,16 @@ impl KeyName {
             KeyName::Page { epoch, base, end } => range(epoch, base, end) + ".page",
             KeyName::Manifest { epoch, sequence } => format!("{epoch:010}-{sequence:020}-{random:016x}.manifest"),
             KeyName::Inherited { epoch } => format!("{epoch:010}-{random:016x}.inherited"),
+            KeyName::Fork {
+                epoch,
+                sequence,
+                end,
+                parent,
+            } => {
+                // The usual spelling of an id can contain dashes.
+                let parent = u128::from_be_bytes(parent.unwrap_or(Uuid::ZERO).0);
+                format!("{epoch:010}-{end:020}-{sequence:020}-{parent:032x}-{random:016x}.fork")
+            }
         }
     }
 
@@ -243,6 +263,13 @@ impl KeyName {
                 sequence: parts.next()?.parse().ok()?,
             },
             "inherited" => KeyName::Inherited { epoch },
+            "fork" => KeyName::Fork {
+                epoch,
+                end: offset()?,
+                sequence: parts.next()?.parse().ok()?,
+                parent: Some(Uuid(u128::from_str_radix(parts.next()?, 16).ok()?.to_be_bytes()))
+                    .filter(|&parent| parent != Uuid::ZERO),
+            },
             _ => return None,
         };
         u64::from_str_radix(parts.next()?, 16).ok()?;
@@ -255,7 +282,8 @@ impl KeyName {
             KeyName::Data { epoch, .. }
             | KeyName::Page { epoch, .. }
             | KeyName::Manifest { epoch, .. }
-            | KeyName::Inherited { epoch } => epoch,
+            | KeyName::Inherited { epoch }
+            | KeyName::Fork { epoch, .. } => epoch,
         }
     }
 }

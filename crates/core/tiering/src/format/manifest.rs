@@ -140,8 +140,8 @@ impl Manifest {
     }
 
     /// Fills an empty manifest with another cluster's objects, which must cover the offsets from the log start on.
-    /// Returns the pointer, and the pages, the manifest and its copy, which must be stored in this order. `epoch` must
-    /// be below the epoch of the partition's first leader.
+    /// Returns the pointer, and the parts of the manifest and of its copy, which must be stored in this order. `epoch`
+    /// must be below the epoch of the partition's first leader.
     ///
     /// # Errors
     /// The objects have gaps or overlap.
@@ -167,9 +167,9 @@ impl Manifest {
         }
         let key = prefix.key(KeyName::Manifest { epoch, sequence: 0 }, random);
         let pointer = self.pointer(Arc::clone(&key));
-        let mut parts = self.into_parts(key, prefix, epoch, random);
+        let mut parts = self.clone().into_parts(key, prefix, epoch, random);
         let copy = prefix.key(KeyName::Inherited { epoch }, random);
-        parts.extend(parts.last().map(|(_, manifest)| (copy, manifest.clone())));
+        parts.extend(self.into_parts(copy, prefix, epoch, !random));
         Ok((pointer, parts))
     }
 

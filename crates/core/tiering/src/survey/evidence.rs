@@ -1,13 +1,11 @@
 //! What is known about a tier without its manifest. A leader has its log and the pointer, and a reader only the objects.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use klamm_types::{EpochStarts, LeaderEpoch, Offset, Uuid};
+use klamm_types::{EpochStarts, LeaderEpoch, Offset};
 
 use crate::PartitionPrefix;
-use crate::keys::generation_of;
 
 /// Guides the search for a manifest, and its rebuild. The default knows nothing.
 #[derive(Clone, Debug, Default)]
@@ -24,18 +22,9 @@ pub struct Evidence {
     pub missing_manifest: Option<Arc<str>>,
     /// Makes a rebuild list each gap as a missing object in this folder, instead of beginning above the gap.
     pub gap_folder: Option<PartitionPrefix>,
-    /// The generations whose folders hold all of the tier's objects, if they are known.
-    pub lineage: Option<BTreeSet<Uuid>>,
 }
 
 impl Evidence {
-    /// Whether an object may belong to the tier. A rollback abandons a branch of generations, whose objects can have
-    /// the same offsets and leader epochs as the tier's, but other records.
-    pub(super) fn admits(&self, key: &str) -> bool {
-        let has_key = |lineage: &BTreeSet<Uuid>| generation_of(key).is_some_and(|id| lineage.contains(&id));
-        self.lineage.as_ref().is_none_or(has_key)
-    }
-
     /// Whether a leader after an object's writer has written below the object's end, after an unclean election.
     pub(super) fn is_abandoned(&self, written_in: LeaderEpoch, end: Offset) -> bool {
         end > self.tiered_end && Some(self.epochs.before(end)).max(self.pointer_epoch) > Some(written_in)

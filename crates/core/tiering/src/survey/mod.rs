@@ -3,6 +3,7 @@
 //! These functions only read. They wait for nothing but their [`Objects`], so they need no runtime.
 
 mod evidence;
+mod history;
 mod rebuild;
 
 use std::collections::BTreeMap;

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use klamm_types::{EpochStarts, LeaderEpoch, Offset, Timestamp, TopicPartition};
+use klamm_types::{EpochStarts, LeaderEpoch, Offset, Timestamp};
 
-use super::{Evidence, Extent, Listed, Objects, StoreError, found, list_partition, load, manifest};
+use super::history::History;
+use super::{Evidence, Extent, Listed, Objects, StoreError, found, load, manifest};
 use crate::keys::{generation_of, random_of};
 use crate::{Address, KeyName, Listing, Manifest, ObjectEntry, Page, PartitionPrefix, TopicDescription};
 
@@ -30,8 +31,8 @@ enum Candidate {
 ///
 /// # Errors
 /// The store failed, or an object is damaged.
-pub async fn rebuild_for_reader(store: &dyn Objects, partition: TopicPartition) -> Result<Manifest, StoreError> {
-    let listed = list_partition(store, partition).await?;
+pub async fn rebuild_for_reader(store: &dyn Objects, prefix: PartitionPrefix) -> Result<Manifest, StoreError> {
+    let listed = History::of(store, prefix).await?.listed;
     let uploads = listed.iter().filter_map(|object| match KeyName::parse(&object.key)? {
         KeyName::Data { epoch, end, .. } => Some(((epoch, end), object)),
         _ => None,
@@ -42,38 +43,37 @@ pub async fn rebuild_for_reader(store: &dyn Objects, partition: TopicPartition) 
         evidence.epochs = found(download(store, latest).await)?.map_or(evidence.epochs, |(_, epochs)| epochs);
         evidence.gap_folder = PartitionPrefix::of(&latest.key);
     }
-    rebuild(store, partition, None, None, &evidence).await
+    rebuild(store, prefix, None, None, &evidence).await
 }
 
 /// A manifest without pages for the `wanted` offsets, or else for as many as the objects cover and `evidence` allows.
-/// It builds on `known` or on the newest intact manifest, and on the list of the inherited objects.
+/// It builds on `known` or on the newest intact manifest, and on the list of the inherited objects. `prefix` is the
+/// folder of the lost manifest.
 ///
 /// # Errors
 /// The store failed, or a wanted offset is in no object.
 pub async fn rebuild(
     store: &dyn Objects,
-    partition: TopicPartition,
+    prefix: PartitionPrefix,
     wanted: Option<Range<Offset>>,
     mut known: Option<Manifest>,
     evidence: &Evidence,
 ) -> Result<Manifest, StoreError> {
-    let mut listed = list_partition(store, partition).await?;
-    listed.retain(|object| evidence.admits(&object.key));
-    // A name begins with the leader epoch.
-    listed.sort_by_cached_key(|object| object.key.rsplit('/').next().map(str::to_owned));
+    let history = History::of(store, prefix).await?;
+    let listed = &history.listed;
     if known.is_none() {
-        known = newest_intact(store, &listed, |name| matches!(name, KeyName::Manifest { .. })).await?;
+        known = newest_intact(store, &history, |name| matches!(name, KeyName::Manifest { .. })).await?;
     }
     // An intact manifest needs that list too, because its lost page may have named inherited objects.
-    let mut first = newest_intact(store, &listed, |name| matches!(name, KeyName::Inherited { .. })).await?;
+    let mut first = newest_intact(store, &history, |name| matches!(name, KeyName::Inherited { .. })).await?;
     let inherited = first.as_mut().map(|first| std::mem::take(&mut first.listing).objects);
     let inherited = inherited.unwrap_or_default();
-    let empty = || Manifest::empty(partition, TopicDescription::default(), Offset(0));
+    let empty = || Manifest::empty(prefix.partition, TopicDescription::default(), Offset(0));
     let mut rebuilt = known.or(first).unwrap_or_else(empty);
-    let mut by_end = candidates(store, &listed, &std::mem::take(&mut rebuilt.listing)).await?;
+    let mut by_end = candidates(store, listed, &std::mem::take(&mut rebuilt.listing)).await?;
     // The heir may have copied an object since, and the original may be gone.
-    for entry in &inherited {
-        by_end.entry(entry.end).or_insert(Candidate::Described(entry.clone()));
+    for entry in inherited {
+        by_end.entry(entry.end).or_insert(Candidate::Described(entry));
     }
     // The successor of an intact manifest must keep that manifest's records, even if a later object is lost too.
     let keeps_start = evidence.missing_manifest.is_some() && rebuilt.log_start < rebuilt.end;
@@ -104,7 +104,8 @@ pub async fn rebuild(
     rebuilt.expiries.clear();
     rebuilt.epochs.truncate(range.end);
     rebuilt.count(None);
-    let is_foreign = |object: &ObjectEntry| object.address.bucket.is_some() || inherited.contains(object);
+    let is_foreign =
+        |object: &ObjectEntry| object.address.bucket.is_some() || !history.has(&object.address.key, object.end);
     if rebuilt.listing.objects.iter().any(is_foreign) {
         rebuilt.inherited_bytes = rebuilt.inherited_bytes.max(1);
     }
@@ -156,12 +157,13 @@ fn last_end(by_end: &BTreeMap<Offset, Candidate>, evidence: &Evidence, kept_star
 
 async fn newest_intact(
     store: &dyn Objects,
-    listed: &[Listed],
+    history: &History,
     is_wanted: fn(KeyName) -> bool,
 ) -> Result<Option<Manifest>, StoreError> {
-    for object in listed.iter().rev() {
+    for object in history.listed.iter().rev() {
         if KeyName::parse(&object.key).is_some_and(is_wanted)
             && let Ok(intact) = found(manifest(store, &object.key).await)?
+            && history.has(&object.key, intact.end)
         {
             return Ok(Some(intact));
         }
@@ -177,11 +179,14 @@ async fn candidates(
 ) -> Result<BTreeMap<Offset, Candidate>, StoreError> {
     let mut trusted = known.objects.clone();
     let mut paged = BTreeMap::<Arc<str>, ObjectEntry>::new();
-    for object in listed {
-        if matches!(KeyName::parse(&object.key), Some(KeyName::Page { .. }))
-            && let Ok(page) = found(load(store, &object.key, Page::BYTES_MAX, Page::decode_unlisted).await)?
-        {
-            if known.pages.iter().any(|entry| *entry.key == object.key) {
+    // A leader that has rebuilt an earlier generation's manifest has put the pages into its own folder.
+    let known_pages = BTreeSet::from_iter(known.pages.iter().map(|entry| &*entry.key));
+    let mut pages = known_pages.clone();
+    let keys = listed.iter().map(|object| object.key.as_str());
+    pages.extend(keys.filter(|key| matches!(KeyName::parse(key), Some(KeyName::Page { .. }))));
+    for key in pages {
+        if let Ok(page) = found(load(store, key, Page::BYTES_MAX, Page::decode_unlisted).await)? {
+            if known_pages.contains(key) {
                 trusted.extend(page.objects);
             } else {
                 paged.extend(

@@ -296,13 +296,23 @@ impl Writer {
     fn note_listed(&self, sweep: &mut Sweep, folder: &Address, keys: Vec<String>) {
         let is_own_folder = PartitionPrefix::of(&folder.key) == Some(self.prefix);
         let manifest = Arc::clone(&sweep.manifest);
+        // The second list of the inherited objects and its pages have an epoch in which no leader has written.
+        let list_epochs = keys.iter().filter_map(|key| match KeyName::parse(key)? {
+            KeyName::Inherited { epoch } if manifest.inherited_bytes > 0 => Some(epoch),
+            _ => None,
+        });
+        let list_epochs = Vec::from_iter(list_epochs);
         let is_candidate = |key: &String| {
             let name = KeyName::parse(key).filter(|_| key.starts_with(&*folder.key));
             // An origin also has records that this cluster has never had.
             let has_expired = || manifest.has_inherited(key, manifest.kept_from) || is_planted(Bug::SweepWholeOrigin);
             name.is_some_and(|name| {
                 if is_own_folder {
-                    let is_needed = matches!(name, KeyName::Inherited { .. }) && manifest.inherited_bytes > 0;
+                    let is_needed = match name {
+                        KeyName::Inherited { epoch } | KeyName::Page { epoch, .. } => list_epochs.contains(&epoch),
+                        KeyName::Fork { .. } => true,
+                        KeyName::Data { .. } | KeyName::Manifest { .. } => false,
+                    };
                     name.epoch() < self.epoch && !is_needed
                 } else {
                     has_expired()

@@ -26,6 +26,8 @@ pub struct Setup {
     pub revision: u64,
     /// After a quorum recovery, the generations in which to look for the newest manifest, newest first. Otherwise empty.
     pub adopt_from: Vec<Uuid>,
+    /// Whether the pointer stays if none of those generations has a manifest. Otherwise the tier begins anew.
+    pub falls_back_on_pointer: bool,
 }
 
 /// The limits of one process.

@@ -17,7 +17,7 @@ use klamm_types::{LeaderEpoch, Offset, Uuid};
 use super::Writer;
 use super::event::{LogView, StoreError, StoreReply, StoreRequest};
 use super::lane::{self, Lane};
-use crate::format::keys::{adoptable_manifest, manifests, successor_manifest};
+use crate::format::keys::{adoptable_manifest, generation_of, manifests, successor_manifest};
 use crate::format::{Address, KeyName, Manifest, Page, PageEntry, PartitionPrefix};
 use crate::survey::Evidence;
 
@@ -43,7 +43,9 @@ struct Adoption {
     /// The key under which a later manifest than the newest one could be rebuilt.
     successor: Option<Arc<str>>,
     lacks_successor: bool,
-    /// The list of the inherited objects is lost. Committing the stale pointer makes the next writer report that loss.
+    falls_back_on_pointer: bool,
+    /// The stale pointer is committed again: no later manifest exists, or the list of the inherited objects is lost,
+    /// which the next writer then reports.
     keeps_pointer: bool,
 }
 
@@ -66,11 +68,12 @@ fn is_abandoned(key: &str, manifest: &Manifest, log: &LogView) -> bool {
 }
 
 impl Loader {
-    pub fn new(adopt_from: Vec<Uuid>, pause: Duration) -> Loader {
+    pub fn new(adopt_from: Vec<Uuid>, falls_back_on_pointer: bool, pause: Duration) -> Loader {
         Loader {
             lane: Lane::new(pause),
             adoption: (!adopt_from.is_empty()).then(|| Adoption {
                 generations: adopt_from.into(),
+                falls_back_on_pointer,
                 ..Adoption::default()
             }),
             page_lane: Lane::new(pause),
@@ -118,12 +121,6 @@ impl Writer {
         if self.pointer.log_start < self.pointer.end {
             (evidence.tiered_end, evidence.pointer_epoch) = (self.pointer.end, Some(self.pointer.last_epoch));
         }
-        // An adopted manifest may list the objects of another branch. They count as inherited until they are copied.
-        let has_own_manifest = (self.pointer.manifest.clone()).is_some_and(|key| self.is_own(&Address::own(key)));
-        if has_own_manifest && self.pointer.inherited_bytes == 0 && !self.loader.is_adopting() {
-            let ancestors = self.policy.ancestors.iter().copied();
-            evidence.lineage = Some(ancestors.chain([self.prefix.generation]).collect());
-        }
         if let Some(log) = &self.log {
             evidence.local = log.local_start..log.segments.last().map_or(log.high_watermark, |last| last.end);
             evidence.epochs = log.epochs.clone();
@@ -160,6 +157,18 @@ impl Writer {
         }
     }
 
+    /// The fork that goes with the partition's first manifest in this generation, unless there is no earlier generation.
+    pub(super) fn fork(&self, base: &Manifest, sequence: u64) -> Option<KeyName> {
+        let parent = self.manifest_key().and_then(|key| generation_of(&key));
+        let is_first = parent.map_or(!self.policy.ancestors.is_empty(), |id| id != self.prefix.generation);
+        is_first.then_some(KeyName::Fork {
+            epoch: self.epoch,
+            sequence,
+            end: base.end,
+            parent,
+        })
+    }
+
     fn load_manifest(&mut self) {
         let unsearched = self
             .loader
@@ -185,6 +194,12 @@ impl Writer {
     }
 
     fn begin_empty(&mut self) {
+        if let Some(adoption) = &mut self.loader.adoption
+            && adoption.falls_back_on_pointer
+        {
+            adoption.keeps_pointer = true;
+            return self.loader.lane.succeed();
+        }
         let mut manifest = Manifest::empty(self.prefix.partition, self.policy.topic.clone(), self.pointer.log_start);
         // Restore points may still need the expired objects of a lost manifest.
         manifest.replaced_at = self.pointer.manifest.is_some().then(|| self.retired_now());

@@ -86,7 +86,7 @@ impl Writer {
             manifest: None,
             wanted_start: pointer.log_start,
             start_waits_until: Moment(0),
-            loader: Loader::new(setup.adopt_from, limits.retry_pause),
+            loader: Loader::new(setup.adopt_from, setup.falls_back_on_pointer, limits.retry_pause),
             uploads: Uploads::new(pointer.end, limits.retry_pause),
             replacement: Replacement::default(),
             publisher: Publisher::new(limits.retry_pause),

@@ -32,7 +32,7 @@ pub(super) struct Publisher {
 struct Draft {
     key: Arc<str>,
     manifest: Arc<Manifest>,
-    /// The new pages and the manifest, as far as they are not stored yet. A repeated PUT has the same bytes.
+    /// The new pages, the manifest and a fork, as far as they are not stored yet. A repeated PUT has the same bytes.
     unstored: VecDeque<Encoded>,
     /// The expired objects and pages that the manifest no longer lists.
     dropped: Vec<Address>,
@@ -119,11 +119,15 @@ impl Writer {
         // Revisions only rise within an epoch, also across writers.
         let sequence = self.revision + 1;
         let key = self.new_key(KeyName::Manifest { epoch, sequence });
+        // The fork comes last, so that a folder with a fork but no manifest has lost its manifest.
+        let fork = self.fork(base, sequence);
+        let fork = fork.map(|name| (self.new_key(name), self.prefix.generation.to_string().into()));
         Draft {
             unstored: pages
                 .into_iter()
                 .chain(rewritten)
                 .chain([(Arc::clone(&key), manifest.encode())])
+                .chain(fork)
                 .collect(),
             key,
             manifest: Arc::new(manifest),

@@ -12,7 +12,7 @@ use klamm_metadata_records::requests::ClaimBucketRequest;
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_tiering::{Root, keys};
-use klamm_types::Uuid;
+use klamm_types::{TopicPartition, Uuid};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -247,7 +247,13 @@ impl Tier {
     }
 
     /// The generations in which a partition looks for a manifest after a quorum recovery, newest first.
-    pub(super) async fn adoption_order(&self) -> Result<Vec<Uuid>, TierError> {
+    pub(super) async fn adoption_order(&self, partition: TopicPartition) -> Result<Vec<Uuid>, TierError> {
+        let order = self.relatives().await?;
+        let image = self.image().ok_or(TierError::NoReplica)?;
+        Ok(klamm_hosting::tier::adoption_order(&image, partition, order))
+    }
+
+    async fn relatives(&self) -> Result<Vec<Uuid>, TierError> {
         let current = self.ready().await?;
         let mut known = self.0.access.relatives.lock().await;
         if let Some((_, order)) = known.as_ref().filter(|(generation, _)| *generation == current) {

@@ -57,7 +57,7 @@ impl Task {
         let mut setup = setup(&image, self.term, self.tier.0.config.limits, rand::random());
         drop(image);
         if !setup.adopt_from.is_empty() {
-            setup.adopt_from = self.tier.adoption_order().await?;
+            setup.adopt_from = self.tier.adoption_order(self.term.prefix.partition).await?;
         }
         Ok(Writer::new(setup))
     }

@@ -119,7 +119,9 @@ impl Purge {
                     Some(_) => Some(key),
                     None => newest.insert(prefix, key),
                 },
-                KeyName::Data { .. } | KeyName::Page { .. } | KeyName::Inherited { .. } => Some(key),
+                KeyName::Data { .. } | KeyName::Page { .. } | KeyName::Inherited { .. } | KeyName::Fork { .. } => {
+                    Some(key)
+                }
             }
         })
         .await?;

@@ -81,7 +81,8 @@ impl Tier {
         let log_start = pointer.map_or(Offset(0), |pointer| pointer.log_start.into());
         let mut key = pointer.map(|pointer| Arc::clone(&pointer.manifest));
         if image.awaits_adoption(partition) {
-            key = survey::adoptable(store, &self.adoption_order().await?, partition, &writer.evidence()).await?;
+            let order = self.adoption_order(partition).await?;
+            key = survey::adoptable(store, &order, partition, &writer.evidence()).await?;
         }
         let Some(key) = key.filter(|key| !key.is_empty()) else {
             return Ok(None);
@@ -107,7 +108,8 @@ impl Tier {
         self.writable().await?;
         let wanted = pointer.map(|pointer| pointer.log_start.into()..pointer.tiered_end);
         let (known, evidence) = (writer.manifest().cloned(), writer.evidence());
-        let mut manifest = survey::rebuild(&self.objects(), partition, wanted, known, &evidence).await?;
+        let folder = PartitionPrefix::of(&key).unwrap_or(term.prefix);
+        let mut manifest = survey::rebuild(&self.objects(), folder, wanted, known, &evidence).await?;
         if let Some(stale) = image.tier_pointer(partition)
             && stale.inherited_bytes > 0
             && manifest.log_start > stale.log_start.into()

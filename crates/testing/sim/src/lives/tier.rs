@@ -12,7 +12,7 @@ use klamm_restore_points::survey::clusters::roots;
 use klamm_tiering::keys::{deleted_mark, topic_prefix};
 use klamm_tiering::survey::{self, Extent, Objects, found};
 use klamm_tiering::writer::{Effect, Event, LogView, Span, StoreError, StoreReply, StoreRequest, Time, Writer};
-use klamm_tiering::{Address, Retired, Root};
+use klamm_tiering::{Address, PartitionPrefix, Retired, Root};
 use klamm_types::{NodeId, Offset};
 
 use super::Surroundings;
@@ -53,19 +53,20 @@ impl Cluster {
         }
     }
 
-    fn adoption_order(&self, around: &Surroundings) -> Result<Vec<klamm_types::Uuid>, StoreError> {
+    fn adoption_order(&self, term: Term, around: &Surroundings) -> Result<Vec<klamm_types::Uuid>, StoreError> {
         let own = self.image.own_generations();
-        Ok(Root::adoption_order(
-            own[0],
-            &own[1..],
-            &finish(roots(&around.store.reader()))?,
+        let order = Root::adoption_order(own[0], &own[1..], &finish(roots(&around.store.reader()))?);
+        Ok(klamm_hosting::tier::adoption_order(
+            &self.image,
+            term.prefix.partition,
+            order,
         ))
     }
 
     fn new_writer(&self, term: Term, around: &mut Surroundings) -> Result<(Writer, Vec<Effect>), StoreError> {
         let mut setup = setup(&self.image, term, LIMITS, around.rng.number());
         if !setup.adopt_from.is_empty() {
-            setup.adopt_from = self.adoption_order(around)?;
+            setup.adopt_from = self.adoption_order(term, around)?;
         }
         Ok((Writer::new(setup), Vec::new()))
     }
@@ -173,7 +174,7 @@ impl Cluster {
             Some(pointer) => Some(Arc::clone(&pointer.manifest)).filter(|key| !key.is_empty()),
             None => finish(survey::adoptable(
                 store,
-                &self.adoption_order(around)?,
+                &self.adoption_order(term, around)?,
                 partition,
                 &writer.evidence(),
             ))?,
@@ -191,7 +192,7 @@ impl Cluster {
         self.check_writable(self.host_of(partition))?;
         let Ok(mut manifest) = found(finish(survey::rebuild(
             store,
-            partition,
+            PartitionPrefix::of(&key).unwrap_or(term.prefix),
             wanted,
             writer.manifest().cloned(),
             &writer.evidence(),

@@ -108,8 +108,15 @@ fn a_manifest_that_an_unclean_election_has_abandoned_is_only_the_last_resort() {
 }
 
 #[test]
+fn a_pointer_that_a_reclaim_has_carried_over_stays_if_no_later_manifest_exists() {
+    let (mut world, _) = tiered(30);
+    (world.generation, world.falls_back_on_pointer) = (Uuid([2; 16]), true);
+    assert_eq!(first_commit(&mut world), world.pointer);
+}
+
+#[test]
 fn an_heir_that_has_lost_both_lists_keeps_its_pointer() {
-    let (mut world, _) = inherited::heir();
+    let (mut world, _) = inherited::heir(50);
     world.store.retain(|key, _| key.ends_with(".data"));
     assert_eq!(first_commit(&mut world), world.pointer);
 }

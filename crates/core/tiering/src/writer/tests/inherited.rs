@@ -1,10 +1,13 @@
 //! A partition that has inherited another cluster's objects.
 
+use super::reader::finish;
 use super::*;
+use crate::PAGE_ENTRIES;
+use crate::survey::{Evidence, rebuild};
 
-/// The heir of 50 records, and the other cluster's generation.
-pub fn heir() -> (World, Uuid) {
-    let (mut world, _) = tiered(50);
+/// The heir of so many records, and the other cluster's generation.
+pub fn heir(records: i64) -> (World, Uuid) {
+    let (mut world, _) = tiered(records);
     let (origin, url) = (world.generation, "s3://old".into());
     let inherit = |object: ObjectEntry| ObjectEntry {
         address: object.address.listed_in(&url),
@@ -24,7 +27,7 @@ pub fn heir() -> (World, Uuid) {
 
 #[test]
 fn inherited_objects_stay_until_their_cluster_is_declared_gone() {
-    let (mut world, origin) = heir();
+    let (mut world, origin) = heir(50);
     let mut leader = world.elect();
     world.append(10);
     world.log_start = Offset(20);
@@ -48,7 +51,7 @@ fn inherited_objects_stay_until_their_cluster_is_declared_gone() {
 
 #[test]
 fn the_dependence_lasts_until_every_object_is_copied() {
-    let (mut world, _) = heir();
+    let (mut world, _) = heir(50);
     world.policy.copies_inherited = true;
     let key = world.objects()[1].address.key.to_string();
     let intact = world.store.insert(key.clone(), "damaged".into()).unwrap();
@@ -72,4 +75,27 @@ fn the_dependence_lasts_until_every_object_is_copied() {
         (0, 0, 0..50)
     );
     assert_eq!(leader.writer.status().problem, None);
+}
+
+#[test]
+fn no_single_list_is_the_only_one_with_an_inherited_object() {
+    let (mut world, _) = heir(SEGMENT * (PAGE_ENTRIES as i64 + 1));
+    let mut leader = world.elect();
+    world.run(&mut leader, SETTLE);
+    let (objects, wanted) = (world.objects(), world.pointer.log_start..world.pointer.end);
+    let folder = world.prefix().to_string();
+    let lists = Vec::from_iter(world.store.keys().filter(|key| key.starts_with(&folder)).cloned());
+    assert_eq!(lists.len(), 4, "{lists:?}");
+    for key in lists {
+        let bytes = world.store.remove(&key).unwrap();
+        let rebuilt = finish(rebuild(
+            &world,
+            world.prefix(),
+            Some(wanted.clone()),
+            None,
+            &Evidence::default(),
+        ));
+        assert_eq!(rebuilt.unwrap().listing.objects, objects, "without {key}");
+        world.store.insert(key, bytes);
+    }
 }

@@ -3,6 +3,7 @@
 mod adoption;
 mod inherited;
 mod reader;
+mod rollback;
 mod world;
 
 use klamm_types::{LeaderEpoch, Offset, Uuid};

@@ -31,13 +31,17 @@ impl Objects for World {
     }
 }
 
+pub fn finish<T>(survey: impl Future<Output = T>) -> T {
+    let Poll::Ready(outcome) = pin!(survey).poll(&mut Context::from_waker(Waker::noop())) else {
+        panic!("this store answers at once");
+    };
+    outcome
+}
+
 /// The end of each listed object, and whether that object exists.
 fn rebuilt(mut world: World) -> Vec<(i64, bool)> {
     world.store.retain(|key, _| key.ends_with(".data"));
-    let mut context = Context::from_waker(Waker::noop());
-    let Poll::Ready(manifest) = pin!(rebuild_for_reader(&world, PARTITION)).poll(&mut context) else {
-        panic!("this store answers at once");
-    };
+    let manifest = finish(rebuild_for_reader(&world, world.prefix()));
     let describe = |object: &ObjectEntry| (object.end.0, world.store.contains_key(&*object.address.key));
     manifest.unwrap().listing.objects.iter().map(describe).collect()
 }

@@ -32,6 +32,7 @@ pub struct World {
     pub revision: u64,
     pub pointer: Pointer,
     pub awaits_adoption: bool,
+    pub falls_back_on_pointer: bool,
     pub policy: Policy,
     pub limits: Limits,
     pub batches: Vec<Batch>,
@@ -73,6 +74,7 @@ impl World {
             revision: 0,
             pointer: Pointer::default(),
             awaits_adoption: false,
+            falls_back_on_pointer: false,
             policy: Policy {
                 copy: Some(CopyRules::default()),
                 ..Policy::default()
@@ -130,6 +132,7 @@ impl World {
             pointer: self.pointer.clone(),
             revision: self.revision,
             adopt_from: ancestors.filter(|_| self.awaits_adoption).collect(),
+            falls_back_on_pointer: self.falls_back_on_pointer,
         };
         Leader {
             writer: Writer::new(setup),
