@@ -13,10 +13,12 @@ from backups import (
     CHECK_FAILED,
     back_up,
     destroy,
+    recover_quorum,
     refusal,
     restart,
     restored,
     save_metadata,
+    start_with_recovered_quorum,
     status,
     tiered_objects,
     url,
@@ -213,22 +215,54 @@ def test_a_restore_after_a_rollback_never_returns_the_abandoned_history_unasked(
     assert [read(target, topic) for topic in topics] == [list(range(3000))] * 2
 
 
-def test_a_rolled_back_tier_goes_on_without_the_objects_that_were_deleted(node, bucket, tmp_path):
+@pytest.mark.parametrize("loses_quorum", [False, True])
+def test_a_rolled_back_tier_goes_on_without_the_objects_that_were_deleted(node, bucket, tmp_path, loses_quorum):
     first = tiered_objects(bucket)[0]
     with frozen(node):
         copy_disks(node, tmp_path)
     node.run("topic delete-records orders --partition 0 --before 700")
+    write(node, "orders", range(10_000, 11_000))
+    wait_until_uploaded(node, "orders")
     until("the first object is deleted", lambda: not first.exists())
     wait_for_heartbeats(bucket, 3)
     roll_back(node, tmp_path)
     reclaim(node)
     [offset, *_] = until("the log names the gap", lambda: re.findall(r"ends at offset (\d+)", node.nodes[1].log()))
     assert check(node, bucket).returncode == CHECK_FAILED
+    if loses_quorum:
+        # The new generation has no manifest yet, and the old one has the abandoned history's.
+        save_metadata(node, tmp_path / "metadata")
+        recover_quorum(node, tmp_path / "metadata")
     node.run(f"topic delete-records orders --partition 0 --before {offset}")
     write(node, "orders", range(1500, 1600))
     wait_until_uploaded(node, "orders")
     assert int(offset) <= 700 and read(node, "orders", int(offset)) == list(range(int(offset), 1600))
     assert check(node, bucket).returncode == 0
+
+
+@pytest.mark.parametrize("records", [1500, 0])
+def test_a_lost_manifest_never_brings_an_abandoned_history_back(node, start, bucket, tmp_path, records):
+    with frozen(node):
+        copy_disks(node, tmp_path)
+    for first in 10_000, 20_000:
+        write(node, "orders", range(first, first + 2000))
+        wait_until_uploaded(node, "orders")
+        wait_for_heartbeats(bucket, 3)
+        roll_back(node, tmp_path)
+        earlier = set(bucket.glob("*/*/0/*.fork"))
+        reclaim(node)
+        [fork, *_] = until("the tier has a new folder", lambda earlier=earlier: set(bucket.glob("*/*/0/*.fork")) - earlier)
+    write(node, "orders", range(1500, 1500 + records))
+    wait_until_uploaded(node, "orders")
+    save_metadata(node, tmp_path / "metadata")
+    destroy(node)
+    for path in fork.parent.glob("*.manifest"):
+        path.unlink()
+    standby = start(nodes=1)
+    standby.run(f"bucket attach old --from {url(bucket)} --generation={fork.parents[2].name}")
+    standby.run("mirror promote old")
+    start_with_recovered_quorum(node, tmp_path / "metadata")
+    assert read(standby, "orders") == read(node, "orders") == list(range(1500 + records))
 
 
 def test_the_check_misses_no_tier_that_is_outdated_or_gone(node, bucket, tmp_path):

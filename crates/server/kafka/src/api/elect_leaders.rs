@@ -161,7 +161,7 @@ fn read(image: &Image, asked: &ElectLeadersRequest<'_>) -> Elections {
             Asked {
                 topic: at,
                 partition,
-                result: refused.map(|code| (code.code(), code.sentence().to_owned())),
+                result: refused.map(|code| (code.code(), no_such(image, topic.topic, partition))),
             }
         })
     });
@@ -173,6 +173,14 @@ fn read(image: &Image, asked: &ElectLeadersRequest<'_>) -> Elections {
             .iter()
             .map(|topic| (topic.topic.to_owned(), id(topic.topic)))
             .collect(),
+    }
+}
+
+/// Kafka's text for an unknown topic or partition.
+fn no_such(image: &Image, topic: &str, partition: i32) -> String {
+    match image.topic_by_name(topic) {
+        Some(_) => format!("No such partition as {topic}-{partition}"),
+        None => format!("No such topic as {topic}"),
     }
 }
 

@@ -69,14 +69,14 @@ fn answered(
 
 #[tokio::test]
 async fn each_partition_is_answered_in_the_order_asked() {
-    let unknown = "the topic or partition is unknown to this server";
+    let (no_topic, no_partition) = (Some("No such topic as u"), Some("No such partition as t-7"));
     for version in 0..=2 {
         let front = front(vec![Ok(preferred(&[(1, 0, ""), (0, 84, "not needed")]))]).await;
         let asked = asked(0, &[("u", &[0]), ("t", &[1, 7, 0])]);
         let answer = front.call(&asked, version).await;
         let answer = answer.read::<ElectLeadersRequest<'_>>();
-        let of_t = topic("t", &[(1, 0, None), (7, 3, Some(unknown)), (0, 84, Some("not needed"))]);
-        let expected = answered(0, vec![topic("u", &[(0, 3, Some(unknown))]), of_t]);
+        let of_t = topic("t", &[(1, 0, None), (7, 3, no_partition), (0, 84, Some("not needed"))]);
+        let expected = answered(0, vec![topic("u", &[(0, 3, no_topic)]), of_t]);
         assert_eq!(answer, expected, "version {version}");
         let place = |partition| requests::TopicPartition {
             topic_id: topic_id(),
