@@ -102,7 +102,15 @@ class Cluster:
 
     def metadata(self) -> Any:
         """Asks for all topics, because asking for a missing topic could create it."""
-        return self.admin.list_topics(timeout=TIMEOUT_SECONDS)
+        # librdkafka asks one broker until the timeout, even if that broker has just been killed.
+        answers = []
+
+        def ask() -> bool:
+            answers.append(self.admin.list_topics(timeout=5))
+            return True
+
+        until("a broker sends its metadata", ask)
+        return answers[0]
 
     def leaders(self, topic: str) -> list[int]:
         """The leader of each partition. The list is empty if the topic does not exist."""
