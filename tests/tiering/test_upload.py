@@ -153,6 +153,9 @@ def test_a_recovery_from_an_old_backup_adopts_the_newest_manifest(start, bucket,
         data = node.disks()[0]
         (data / "quorum").rename(tmp_path / f"quorum-{end}")
         cluster.run(f"quorum recover --data-dir {data} --node 1 --address {layout['grpc']} --from {backup}")
+        if end == 5000:
+            # The first of these two generations never reaches the bucket.
+            cluster.run(f"quorum recover --data-dir {data} --node 1 --address {layout['grpc']}")
         cluster.start(1)
         cluster.run(enable)
         topics.write(cluster, "events", range(end, end + 2500))
@@ -160,7 +163,7 @@ def test_a_recovery_from_an_old_backup_adopts_the_newest_manifest(start, bucket,
         cluster.run("config alter --cluster klamm.recovery.hold=false")
         topics.wait_until_tiered(cluster, "events", end - 1100)
         assert topics.read(cluster, "events", 700) == list(range(700, end))
-    assert len(list(bucket.glob("*/root"))) == 3
+    assert len(list(bucket.glob("*/root"))) == 4
     [checked] = cluster.json(f"bucket check file://{bucket}")
     assert (checked["log_start"], checked["problems"]) == (700, [])
 

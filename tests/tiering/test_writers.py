@@ -231,6 +231,8 @@ def test_a_rolled_back_tier_goes_on_without_the_objects_that_were_deleted(node, 
     assert check(node, bucket).returncode == CHECK_FAILED
     if loses_quorum:
         # The new generation has no manifest yet, and the old one has the abandoned history's.
+        for fork in bucket.glob("*/*/0/*.fork"):
+            fork.unlink()
         save_metadata(node, tmp_path / "metadata")
         recover_quorum(node, tmp_path / "metadata")
     node.run(f"topic delete-records orders --partition 0 --before {offset}")
@@ -251,7 +253,7 @@ def test_a_lost_manifest_never_brings_an_abandoned_history_back(node, start, buc
         roll_back(node, tmp_path)
         earlier = set(bucket.glob("*/*/0/*.fork"))
         reclaim(node)
-        [fork, *_] = until("the tier has a new folder", lambda earlier=earlier: set(bucket.glob("*/*/0/*.fork")) - earlier)
+        [fork, *_] = until("a new fork exists", lambda earlier=earlier: set(bucket.glob("*/*/0/*.fork")) - earlier)
     write(node, "orders", range(1500, 1500 + records))
     wait_until_uploaded(node, "orders")
     save_metadata(node, tmp_path / "metadata")

@@ -133,6 +133,7 @@ pub fn policy(image: &Image, partition: TopicPartition) -> Option<Policy> {
             .filter_map(|origin| Uuid::from_slice(&origin.generation))
             .collect(),
         awaits_purge: image.tier_purge(partition.topic).is_some(),
+        purged_below: (image.tier_purge(partition.topic)).and_then(|purge| purge.below_epoch(partition.partition)),
         holds_deletions: image.has_recovery_hold() || image.bucket_conflict().is_some(),
     })
 }

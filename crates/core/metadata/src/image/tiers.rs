@@ -204,10 +204,12 @@ impl TierPurge {
 
     /// Whether the purge includes the keys that this leader epoch has written.
     pub fn covers(&self, partition: PartitionId, epoch: LeaderEpoch) -> bool {
-        let below = usize::try_from(partition.0)
-            .ok()
-            .and_then(|index| self.below_epochs.get(index));
-        self.is_topic_gone() || below.is_some_and(|&below| epoch < below)
+        self.is_topic_gone() || self.below_epoch(partition).is_some_and(|below| epoch < below)
+    }
+
+    /// The leader epoch in which the partition's tiering was disabled.
+    pub fn below_epoch(&self, partition: PartitionId) -> Option<LeaderEpoch> {
+        self.below_epochs.get(usize::try_from(partition.0).ok()?).copied()
     }
 
     pub(crate) fn to_message(&self) -> schema::TierPurge {

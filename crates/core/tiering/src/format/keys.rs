@@ -49,7 +49,7 @@ pub enum KeyName {
     /// objects of earlier generations can have the same offsets and leader epochs as the tier's, but other records.
     Fork {
         epoch: LeaderEpoch,
-        /// The sequence of the generation's first manifest.
+        /// Orders the forks of one epoch, like the sequence of a manifest.
         sequence: u64,
         end: Offset,
         parent: Option<Uuid>,
@@ -124,7 +124,8 @@ pub(crate) fn manifests<'a>(keys: impl IntoIterator<Item = &'a str>) -> Vec<&'a 
 const REBUILT: u64 = 0;
 
 /// The manifest to adopt among the keys of one folder. A writer stores a manifest before any records, so a folder that
-/// has only records or a fork has lost its manifest. The result is then a new key, under which that manifest is rebuilt.
+/// has only records has lost its manifest. The result is then a new key, under which that manifest is rebuilt. A fork
+/// counts like records, because the earlier generations' manifests may be abandoned.
 ///
 /// Records that all lie above `local_start` are ignored: an interrupted purge leaves such a rest, and adopting that
 /// rest would delete the local records below it.

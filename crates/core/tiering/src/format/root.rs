@@ -56,6 +56,17 @@ impl Root {
         order
     }
 
+    /// Substitutes for the roots of this generation's ancestors, except for the first generation's. A generation that
+    /// ends before any broker reaches the bucket has no root, so nothing would link its child to its parent.
+    pub fn substitutes(self, ancestors: &[Uuid]) -> impl Iterator<Item = Root> {
+        ancestors.windows(2).zip(1..).map(move |(pair, depth)| Root {
+            generation: pair[0],
+            parent: Some(pair[1]),
+            created_at: Timestamp(self.created_at.0.saturating_sub(depth)),
+            ..self
+        })
+    }
+
     pub fn encode(&self) -> Bytes {
         self.encode_heartbeat(Duration::ZERO)
     }

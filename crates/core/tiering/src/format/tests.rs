@@ -258,6 +258,13 @@ fn a_second_recovery_from_the_same_backup_adopts_from_the_first() {
     assert_eq!(order(4, &[3, 1], &roots), [3, 2, 1]);
     assert_eq!(order(4, &[2, 1], &roots), [3, 2, 1]);
     assert_eq!(order(4, &[5], &roots), [5]);
+    // Generation 6 has ended without a root.
+    let child = root(7, Some(6), 40);
+    let substitutes = child.substitutes(&[Uuid([6; 16]), Uuid([1; 16])]).collect::<Vec<_>>();
+    assert_eq!(
+        order(4, &[1], &[&roots[..1], &[child], &substitutes].concat()),
+        [7, 6, 1]
+    );
     // The recovered metadata are older than the bucket.
     assert_eq!(order(3, &[], &roots), [2, 1]);
 }

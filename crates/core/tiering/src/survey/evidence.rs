@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use klamm_types::{EpochStarts, LeaderEpoch, Offset};
 
-use crate::PartitionPrefix;
+use crate::{KeyName, PartitionPrefix};
 
 /// Guides the search for a manifest, and its rebuild. The default knows nothing.
 #[derive(Clone, Debug, Default)]
@@ -22,9 +22,15 @@ pub struct Evidence {
     pub missing_manifest: Option<Arc<str>>,
     /// Makes a rebuild list each gap as a missing object in this folder, instead of beginning above the gap.
     pub gap_folder: Option<PartitionPrefix>,
+    /// The keys of lower leader epochs belong to a disabled tier, which awaits its purge.
+    pub purged_below: Option<LeaderEpoch>,
 }
 
 impl Evidence {
+    pub(crate) fn is_purged(&self, key: &str) -> bool {
+        KeyName::parse(key).is_some_and(|name| Some(name.epoch()) < self.purged_below)
+    }
+
     /// Whether a leader after an object's writer has written below the object's end, after an unclean election.
     pub(super) fn is_abandoned(&self, written_in: LeaderEpoch, end: Offset) -> bool {
         end > self.tiered_end && Some(self.epochs.before(end)).max(self.pointer_epoch) > Some(written_in)

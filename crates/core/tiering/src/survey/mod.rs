@@ -102,6 +102,7 @@ pub async fn adoptable(
         )
         .await?;
         let keys = listed.iter().map(|object| object.key.as_str());
+        let keys = keys.filter(|key| !evidence.is_purged(key));
         if let Some(key) = crate::keys::adoptable_manifest(keys, evidence.local.start) {
             return Ok(Some(key));
         }

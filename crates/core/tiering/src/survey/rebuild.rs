@@ -59,7 +59,8 @@ pub async fn rebuild(
     mut known: Option<Manifest>,
     evidence: &Evidence,
 ) -> Result<Manifest, StoreError> {
-    let history = History::of(store, prefix).await?;
+    let mut history = History::of(store, prefix).await?;
+    history.listed.retain(|object| !evidence.is_purged(&object.key));
     let listed = &history.listed;
     if known.is_none() {
         known = newest_intact(store, &history, |name| matches!(name, KeyName::Manifest { .. })).await?;

@@ -66,6 +66,8 @@ pub struct Policy {
     pub taken_over: BTreeSet<Uuid>,
     /// The folder still holds a disabled tier's objects. They look like orphans, but backups may need them.
     pub awaits_purge: bool,
+    /// The disabled tier's keys have lower leader epochs than this one.
+    pub purged_below: Option<LeaderEpoch>,
     /// `klamm.recovery.hold` is set, so expired objects stay.
     pub holds_deletions: bool,
 }

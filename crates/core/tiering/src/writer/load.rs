@@ -17,13 +17,16 @@ use klamm_types::{LeaderEpoch, Offset, Uuid};
 use super::Writer;
 use super::event::{LogView, StoreError, StoreReply, StoreRequest};
 use super::lane::{self, Lane};
-use crate::format::keys::{adoptable_manifest, generation_of, manifests, successor_manifest};
+use crate::format::keys::{adoptable_manifest, manifests, successor_manifest};
 use crate::format::{Address, KeyName, Manifest, Page, PageEntry, PartitionPrefix};
 use crate::survey::Evidence;
 
 #[derive(Debug)]
 pub(super) struct Loader {
     pub lane: Lane,
+    /// The lane's request is for the fork of a carried pointer, not for a manifest.
+    pub is_storing_fork: bool,
+    pub has_fork: bool,
     /// `None` unless an adoption has yet to be committed.
     adoption: Option<Adoption>,
     pub page_lane: Lane,
@@ -71,6 +74,8 @@ impl Loader {
     pub fn new(adopt_from: Vec<Uuid>, falls_back_on_pointer: bool, pause: Duration) -> Loader {
         Loader {
             lane: Lane::new(pause),
+            is_storing_fork: false,
+            has_fork: false,
             adoption: (!adopt_from.is_empty()).then(|| Adoption {
                 generations: adopt_from.into(),
                 falls_back_on_pointer,
@@ -116,6 +121,7 @@ impl Writer {
             .filter(|adoption| adoption.lacks_successor);
         let mut evidence = Evidence {
             missing_manifest: adoption.and_then(|adoption| adoption.successor.clone()),
+            purged_below: self.policy.purged_below,
             ..Evidence::default()
         };
         if self.pointer.log_start < self.pointer.end {
@@ -150,26 +156,17 @@ impl Writer {
         self.loader.is_adopting() && self.log.is_none()
     }
 
-    fn manifest_key(&self) -> Option<Arc<str>> {
+    pub(super) fn manifest_key(&self) -> Option<Arc<str>> {
         match &self.loader.adoption {
             Some(adoption) => adoption.found.clone(),
             None => self.pointer.manifest.clone(),
         }
     }
 
-    /// The fork that goes with the partition's first manifest in this generation, unless there is no earlier generation.
-    pub(super) fn fork(&self, base: &Manifest, sequence: u64) -> Option<KeyName> {
-        let parent = self.manifest_key().and_then(|key| generation_of(&key));
-        let is_first = parent.map_or(!self.policy.ancestors.is_empty(), |id| id != self.prefix.generation);
-        is_first.then_some(KeyName::Fork {
-            epoch: self.epoch,
-            sequence,
-            end: base.end,
-            parent,
-        })
-    }
-
     fn load_manifest(&mut self) {
+        if self.store_carried_fork() {
+            return;
+        }
         let unsearched = self
             .loader
             .adoption
@@ -248,6 +245,9 @@ impl Writer {
     }
 
     pub(super) fn on_loaded(&mut self, result: Result<StoreReply, StoreError>) {
+        if std::mem::take(&mut self.loader.is_storing_fork) {
+            return self.on_fork_stored(result);
+        }
         if self.adoption_lacks_log() {
             return;
         }
@@ -297,7 +297,7 @@ impl Writer {
         };
         match result.map(lane::keys) {
             Ok(keys) => {
-                let keys = keys.iter().map(String::as_str);
+                let keys = keys.iter().map(String::as_str).filter(|key| !evidence.is_purged(key));
                 adoption.found = adoptable_manifest(keys.clone(), evidence.local.start);
                 adoption.successor = successor_manifest(keys.clone(), evidence.tiered_end);
                 let older = manifests(keys).into_iter().rev().skip(1).map(Arc::from);

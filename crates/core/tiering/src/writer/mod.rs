@@ -9,6 +9,7 @@
 
 mod collect;
 mod event;
+mod fork;
 mod inherited;
 mod lane;
 mod load;

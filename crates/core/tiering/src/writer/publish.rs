@@ -119,15 +119,12 @@ impl Writer {
         // Revisions only rise within an epoch, also across writers.
         let sequence = self.revision + 1;
         let key = self.new_key(KeyName::Manifest { epoch, sequence });
-        // The fork comes last, so that a folder with a fork but no manifest has lost its manifest.
-        let fork = self.fork(base, sequence);
-        let fork = fork.map(|name| (self.new_key(name), self.prefix.generation.to_string().into()));
         Draft {
             unstored: pages
                 .into_iter()
                 .chain(rewritten)
                 .chain([(Arc::clone(&key), manifest.encode())])
-                .chain(fork)
+                .chain(self.draft_fork(base))
                 .collect(),
             key,
             manifest: Arc::new(manifest),

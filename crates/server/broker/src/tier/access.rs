@@ -197,10 +197,30 @@ impl Tier {
         let key = keys::root(generation.id);
         let stored = bucket.get(&key, Root::BYTES_MAX).await.map_err(TierError::from);
         match stored.and_then(|bytes| Root::decode(&bytes).map_err(TierError::format(&key))) {
-            Err(error) if error.is_lost() => bucket.put(&key, vec![root.encode()]).await?,
+            Err(error) if error.is_lost() => self.store_root(root, &generation.ancestors).await?,
             stored => drop(stored?),
         }
         Ok(generation.id)
+    }
+
+    /// First stores a root for each of the latest ancestors that has never used the bucket.
+    async fn store_root(&self, root: Root, ancestors: &[Uuid]) -> Result<(), TierError> {
+        let mut missing = vec![root];
+        for ancestor in root.substitutes(ancestors) {
+            let id = ancestor.generation;
+            if self.exists(&keys::root(id)).await? || self.exists(&keys::heartbeat(id)).await? {
+                break;
+            }
+            missing.push(ancestor);
+        }
+        // The oldest comes first, because the next attempt stops at the first root that exists.
+        for root in missing.iter().rev() {
+            self.0
+                .bucket
+                .put(&keys::root(root.generation), vec![root.encode()])
+                .await?;
+        }
+        Ok(())
     }
 
     /// Only a broker that had found the claim has written these objects.

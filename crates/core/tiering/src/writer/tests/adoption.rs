@@ -115,6 +115,22 @@ fn a_pointer_that_a_reclaim_has_carried_over_stays_if_no_later_manifest_exists()
 }
 
 #[test]
+fn an_adoption_ignores_a_disabled_tier_that_awaits_its_purge() {
+    for has_later_tier in [false, true] {
+        let (mut world, _) = tiered(30);
+        (world.pointer, world.revision) = (Pointer::default(), 0);
+        let mut later = world.elect();
+        (world.policy.awaits_purge, world.policy.purged_below) = (true, Some(world.epoch));
+        if has_later_tier {
+            world.append(10);
+            world.run(&mut later, 1);
+            world.pointer = Pointer::default();
+        }
+        assert_eq!(first_commit(&mut world).end.0, if has_later_tier { 40 } else { 0 });
+    }
+}
+
+#[test]
 fn an_heir_that_has_lost_both_lists_keeps_its_pointer() {
     let (mut world, _) = inherited::heir(50);
     world.store.retain(|key, _| key.ends_with(".data"));

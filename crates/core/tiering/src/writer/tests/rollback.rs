@@ -96,3 +96,22 @@ fn a_rebuild_follows_an_adoption_into_another_branch() {
     let rebuilt = finish(rebuild_for_reader(&world, world.prefix())).unwrap();
     assert_eq!(keys(&rebuilt.listing.objects), keys(&objects));
 }
+
+#[test]
+fn the_fork_does_not_wait_for_a_manifest_that_the_abandoned_history_has_deleted() {
+    let (mut world, mut leader) = tiered(10);
+    let (objects, snapshot) = (world.objects(), (world.pointer.clone(), world.revision));
+    world.append(30);
+    world.run(&mut leader, SETTLE);
+    (world.pointer, world.revision) = snapshot;
+    (world.generation, world.policy.ancestors) = (CURRENT, [FIRST].into());
+    let mut leader = world.elect();
+    // The world checks the committed manifest only outside an adoption.
+    world.awaits_adoption = true;
+    world.run(&mut leader, 2);
+    assert!(leader.writer.take_doubt());
+    let key = finish(adoptable(&world, &[CURRENT, FIRST], PARTITION, &Evidence::default()));
+    assert_eq!(PartitionPrefix::of(&key.unwrap().unwrap()), Some(world.prefix()));
+    let rebuilt = finish(rebuild_for_reader(&world, world.prefix())).unwrap();
+    assert_eq!(keys(&rebuilt.listing.objects), keys(&objects));
+}
