@@ -173,6 +173,24 @@ def test_a_quorum_recovery_rebuilds_a_missing_manifest(node, bucket, tmp_path, k
     assert read(node, "orders") == list(range(3100))
 
 
+def test_a_quorum_recovery_adopts_a_missed_tier_while_an_earlier_one_awaits_its_purge(node, tmp_path):
+    create(node, "orders")
+    write(node, "orders", range(100))
+    wait_until_uploaded(node, "orders")
+    # The restore point keeps the purge waiting.
+    back_up(node)
+    node.run("topic alter orders remote.storage.enable=false remote.log.delete.on.disable=true")
+    save_metadata(node, tmp_path / "metadata")
+    node.run("topic alter orders remote.storage.enable=true")
+    write(node, "orders", range(100, 3000))
+    wait_until_tiered(node, "orders")
+    node.stop(1)
+    start_with_recovered_quorum(node, tmp_path / "metadata")
+    write(node, "orders", range(3000, 3100))
+    node.run("topic alter orders remote.storage.enable=true")
+    assert read(node, "orders") == list(range(3100))
+
+
 def test_a_restore_salvages_the_batches_around_damage_and_keeps_aborts(node, start, bucket):
     create(node, "orders", settings={})
     for numbers, end in (range(600), "commit"), (range(600, 1200), "abort"), (range(1200, 1800), "commit"):

@@ -73,7 +73,7 @@ pub fn tier_of(image: &Image, id: TopicPartition) -> Option<Tier> {
         if image.is_tiered(name) {
             return Some(Tier::default());
         }
-        let is_presumed = image.holds_cleanup(name) && image.tier_purge(id.topic).is_none();
+        let is_presumed = image.holds_cleanup(name) && image.may_have_missed_tier(id.topic);
         return is_presumed.then(|| Tier {
             is_stale: true,
             is_presumed,

@@ -271,7 +271,11 @@ impl Checker {
                 .iter()
                 .find_map(|one| one.generations().iter().rev().position(|&id| id == root.generation))
         };
-        roots.sort_by_cached_key(|root| std::cmp::Reverse((depth(root), root.created_at)));
+        let oldest_branch = |root: &Root| {
+            let branches = lineages.iter().filter(|one| one.contains(root.generation));
+            branches.map(|one| one.newest().created_at).min()
+        };
+        roots.sort_by_cached_key(|root| std::cmp::Reverse((oldest_branch(root), depth(root))));
         Ok(roots)
     }
 

@@ -20,7 +20,6 @@ use super::leadership::read_partition;
 use super::mirrors::partitions_of;
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use super::registration::LEADER_EPOCH_MAX;
-use crate::feature::INTEGRITY_LEVEL;
 use crate::image::{BucketGeneration, Image, TierPointer, TierPurge, disabled_record, tier_record};
 
 /// The longest URL of a bucket, and the longest key.
@@ -136,11 +135,9 @@ pub(super) fn follow_settings(overlay: &mut Overlay, topic: &str, was_tiered: bo
     let Some(&id) = image.topic_ids().get(topic) else {
         return;
     };
-    // Before this level, a leader may be of a version that would adopt the objects of a waiting purge.
-    let may_adopt = image.tier_purge(id).is_none() || image.lacks_level(INTEGRITY_LEVEL, "adoption").is_none();
     match (was_tiered, image.is_tiered(topic)) {
         (true, false) => disable(overlay, id, topic),
-        (false, true) if image.has_recovery_hold() && may_adopt => require_adoption(overlay, id),
+        (false, true) if image.has_recovery_hold() && image.may_have_missed_tier(id) => require_adoption(overlay, id),
         _ => {}
     }
 }

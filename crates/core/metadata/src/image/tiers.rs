@@ -11,6 +11,7 @@ use klamm_types::{LeaderEpoch, LogStartOffset, NodeId, Offset, PartitionId, Time
 
 use super::Image;
 use crate::decide::mix;
+use crate::feature::INTEGRITY_LEVEL;
 
 /// The random id under which a cluster writes to its bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -295,6 +296,16 @@ impl Image {
         let current = self.generation().map(|generation| generation.id);
         self.tier_pointer(key)
             .is_some_and(|pointer| Some(pointer.generation) != current)
+    }
+
+    /// Whether a quorum recovery may have missed that the topic is tiered. That is ruled out if tiering was disabled
+    /// since the recovery.
+    pub fn may_have_missed_tier(&self, topic: TopicId) -> bool {
+        let is_older = |purge: &Arc<TierPurge>| self.generation().is_some_and(|own| purge.since <= own.created_at);
+        // Before this level, a leader may be of a version that would adopt the objects of the waiting purge.
+        let knows_purges = self.lacks_level(INTEGRITY_LEVEL, "adoption").is_none();
+        self.tier_purge(topic)
+            .is_none_or(|purge| knows_purges && is_older(purge))
     }
 
     pub fn tier_purges(&self) -> impl ExactSizeIterator<Item = &Arc<TierPurge>> {
