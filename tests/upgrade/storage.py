@@ -64,7 +64,8 @@ def go_on(cluster: Cluster) -> None:
     assert cluster.read("restorable") == ["kept"]
     assert [partition["offset"] for partition in cluster.json("group", "offsets", "rewinders")] == [1]
     with Cluster(cluster.klamm, nodes=1) as restored:
-        restored.start(1, f"controllers={restored.voters()}", *settings(cluster))
+        # In the checked bucket, this cluster's kill could leave a restore point without its spare copy.
+        restored.start(1, f"controllers={restored.voters()}", *settings(restored))
         restored.all_in_sync()
         run(restored, f"cluster restore --from file://{bucket(cluster)} --accept-omissions=replicas")
         assert (restored.read("tiered"), restored.read("rewound")) == (TIERED, ["kept"])
