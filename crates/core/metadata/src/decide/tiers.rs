@@ -38,10 +38,13 @@ pub(super) fn ensure_generation(overlay: &mut Overlay) {
 }
 
 fn begin_generation(overlay: &mut Overlay, ancestors: Vec<Uuid>, claim: String) {
+    // `Image::may_have_missed_tier` relies on this order, even if this controller's clock is behind.
+    let purge_times = overlay.image().tier_purges().map(|purge| purge.since);
+    let created_at = purge_times.fold(overlay.now(), Ord::max);
     let generation = BucketGeneration {
         id: Uuid::from_u128(overlay.random_u128()),
         ancestors,
-        created_at: overlay.now(),
+        created_at,
         claim,
     };
     overlay.write(Record::Generation(generation.to_message()));

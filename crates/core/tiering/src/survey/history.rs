@@ -1,4 +1,4 @@
-//! Separates a tier's objects from those of the histories that rollbacks have abandoned.
+//! Finds the objects that belong to a tier, and excludes the objects that a rollback has abandoned.
 //!
 //! ```text
 //! generation 1   0────5╌╌╌╌╌╌20    abandoned from offset 5 on

@@ -272,6 +272,27 @@ fn a_purge_outlives_its_topic_until_the_latest_one_is_finished() {
 }
 
 #[test]
+fn only_a_purge_after_the_recovery_rules_out_a_missed_tier() {
+    for recovered_at in [Timestamp(2_000), Timestamp(90_000)] {
+        let mut world = after(&[
+            "boot 1 disks=a bucket",
+            "create t replicas=1 remote.storage.enable=true",
+        ]);
+        let topic = world.topic_id("t");
+        let disable = "set t remote.storage.enable=false remote.log.delete.on.disable=true";
+        world.now = Timestamp(60_000);
+        world.run(disable);
+        world.now = recovered_at;
+        world.run("recover");
+        assert!(world.image.may_have_missed_tier(topic), "{recovered_at:?}");
+        world.now = Timestamp(100_000);
+        world.run("set t remote.storage.enable=true");
+        world.run(disable);
+        assert!(!world.image.may_have_missed_tier(topic), "{recovered_at:?}");
+    }
+}
+
+#[test]
 fn only_the_latest_round_commits_a_restore_point() {
     let mut world = after(&["boot 1 disks=a bucket"]);
     let update = |world: &mut World, broker, update| {
