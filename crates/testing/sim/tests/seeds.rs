@@ -241,8 +241,9 @@ fn the_plan_of_a_seed_is_the_same_run() {
 fn clusters_that_share_a_bucket_keep_their_promises() {
     let mut events = std::collections::BTreeSet::new();
     // The last seeds have two origins of one partition, a log start inside an untiered batch, an empty tier that
-    // loses its manifest, a lost page with an inherited object, and a rebuild beside an abandoned branch.
-    for seed in (0..6).chain([16, 576, 425, 153_227_421, 153_228_331]) {
+    // loses its manifest, a lost page with an inherited object, a rebuild beside an abandoned branch, and a rebuild
+    // after inherited objects have expired.
+    for seed in (0..6).chain([16, 576, 425, 153_227_421, 153_228_331, 1_939_093_356]) {
         let outcome = klamm_sim::lives::run(seed);
         assert_eq!(outcome.broken, None, "klamm-sim --lives --seed {seed}");
         events.extend(outcome.counts.into_keys());

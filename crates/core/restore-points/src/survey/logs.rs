@@ -133,7 +133,7 @@ async fn tiered_objects(
     }
     let (wanted, known) = (Some(from..manifest.end), Some(manifest.clone()));
     let rebuilt = rebuild(store, prefix, wanted, known, &Evidence::default()).await?;
-    Ok(rebuilt.listing.objects)
+    Ok(rebuilt.listing.objects_from(from).to_vec())
 }
 
 /// Finds inherited objects in this bucket: as the copies that their heir has made since, or in a copy of their folder.

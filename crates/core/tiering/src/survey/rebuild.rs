@@ -48,7 +48,7 @@ pub async fn rebuild_for_reader(store: &dyn Objects, prefix: PartitionPrefix) ->
 
 /// A manifest without pages for the `wanted` offsets, or else for as many as the objects cover and `evidence` allows.
 /// It builds on `known` or on the newest intact manifest, and on the list of the inherited objects. `prefix` is the
-/// folder of the lost manifest.
+/// folder of the lost manifest. Of the expired objects, the result lists only inherited ones that may need a copy.
 ///
 /// # Errors
 /// The store failed, or a wanted offset is in no object.
@@ -73,8 +73,8 @@ pub async fn rebuild(
     let mut rebuilt = known.or(first).unwrap_or_else(empty);
     let mut by_end = candidates(store, listed, &std::mem::take(&mut rebuilt.listing)).await?;
     // The heir may have copied an object since, and the original may be gone.
-    for entry in inherited {
-        by_end.entry(entry.end).or_insert(Candidate::Described(entry));
+    for entry in &inherited {
+        by_end.entry(entry.end).or_insert(Candidate::Described(entry.clone()));
     }
     // The successor of an intact manifest must keep that manifest's records, even if a later object is lost too.
     let keeps_start = evidence.missing_manifest.is_some() && rebuilt.log_start < rebuilt.end;
@@ -86,6 +86,11 @@ pub async fn rebuild(
         return Err(StoreError::Lost(format!(
             "a list of objects is lost, and no object ends at offset {start}"
         )));
+    }
+    if rebuilt.inherited_bytes > 0 {
+        // The heir's restore points may need these objects, so the heir is not independent until it has copied them.
+        let has_expired = |entry: &ObjectEntry| rebuilt.kept_from < entry.end && entry.end <= start;
+        rebuilt.listing.objects = inherited.into_iter().filter(has_expired).collect();
     }
     for mut candidate in chain.into_iter().rev() {
         // The manifest of a second writer may have a later log start, and lacks the leader epochs below it.

@@ -270,10 +270,7 @@ impl Writer {
                 let problem = format!("the manifest {key} does not match the partition's pointer");
                 self.loader.lane.fail(self.now.moment, problem);
             }
-            // Nothing that the lost manifest lists is served any more.
-            Err(StoreError::Lost(_)) if !self.loader.is_adopting() && self.pointer.end <= self.pointer.log_start => {
-                self.begin_empty();
-            }
+            Err(StoreError::Lost(_)) if !self.loader.is_adopting() && self.needs_no_object() => self.begin_empty(),
             Err(error) => {
                 self.has_lost_list |= matches!(error, StoreError::Lost(_));
                 // A leader of the old generation may have replaced the manifest since it was listed.
@@ -283,6 +280,11 @@ impl Writer {
                 self.loader.lane.fail(self.now.moment, error);
             }
         }
+    }
+
+    /// Whether the tier has no object to serve or to copy.
+    fn needs_no_object(&self) -> bool {
+        self.pointer.end <= self.pointer.log_start && self.pointer.inherited_bytes == 0
     }
 
     fn is_expected(&self, manifest: &Manifest) -> bool {

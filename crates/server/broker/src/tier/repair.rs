@@ -124,7 +124,7 @@ impl Tier {
         }
         manifest.topic = policy(&image, partition).ok_or(TierError::NoReplica)?.topic;
         manifest.written_at = self.0.clock.wall().time;
-        // The expired objects are no longer listed, but restore points may need them.
+        // The cluster's expired objects are no longer listed, but restore points may need them.
         manifest.replaced_at = Some(Retired {
             time: manifest.written_at,
             round: image.reading_round(),

@@ -99,3 +99,38 @@ fn no_single_list_is_the_only_one_with_an_inherited_object() {
         world.store.insert(key, bytes);
     }
 }
+
+#[test]
+fn expired_objects_are_copied_even_if_the_manifest_is_lost() {
+    for log_start in [Offset(20), Offset(50)] {
+        let (mut world, _) = heir(50);
+        let inherited = world.objects().len();
+        (world.log_start, world.pointer.log_start) = (log_start, log_start);
+        world.policy.copies_inherited = true;
+        let key = world.pointer.manifest.clone().unwrap();
+        let mut leader = world.elect();
+        world.tick(&mut leader);
+        let Some(Effect::Store { id, .. }) = leader.effects.pop_front() else {
+            panic!("the leader does not load its manifest")
+        };
+        let result = Err(StoreError::Lost("missing".to_owned()));
+        world.step(&mut leader, Event::Stored { id, result });
+        assert_eq!(leader.writer.manifest(), None, "from {log_start}");
+
+        world.store.remove(&*key);
+        let wanted = Some(log_start..world.pointer.end);
+        let rebuilt = finish(rebuild(&world, world.prefix(), wanted, None, &Evidence::default()));
+        world.store.insert(key.to_string(), rebuilt.unwrap().encode());
+        world.policy.holds_deletions = true;
+        let mut leader = world.elect();
+        world.run(&mut leader, SETTLE);
+        let folder = world.prefix().to_string();
+        let is_copy = |key: &&String| key.starts_with(&folder) && key.ends_with(".data");
+        let copies = world.store.keys().filter(is_copy).count();
+        assert_eq!(
+            (copies, world.pointer.inherited_bytes),
+            (inherited, 0),
+            "from {log_start}"
+        );
+    }
+}

@@ -183,7 +183,7 @@ impl World {
         true
     }
 
-    fn step(&self, leader: &mut Leader, event: Event) {
+    pub fn step(&self, leader: &mut Leader, event: Event) {
         let mut effects = Vec::new();
         leader.writer.step(self.now(), event, &mut effects);
         leader.effects.extend(effects);
