@@ -49,9 +49,13 @@ pub async fn run(common: &Common, admin: &Admin, args: &Args) -> Result<(), Fail
         partitions = vec![wanted];
     }
     if args.preview.is_dry_run() {
-        let actions = join_all(partitions.iter().map(|&partition| action(admin, args, partition))).await;
-        let actions: Result<Vec<_>, _> = actions.into_iter().filter_map(Result::transpose).collect();
-        return print_dry_run(common, &actions?);
+        let outcomes = join_all(partitions.iter().map(|&partition| action(admin, args, partition))).await;
+        // As in the real run, a refused partition does not protect the others.
+        if outcomes.iter().any(Result::is_ok) {
+            let actions = Vec::from_iter(outcomes.iter().flatten().flatten().cloned());
+            print_dry_run(common, &actions)?;
+        }
+        return all_tried(outcomes.into_iter().map(|outcome| outcome.map(drop)));
     }
     args.confirmation
         .ask(format!("records of {name} will be deleted for good"))?;

@@ -184,8 +184,8 @@ pub async fn is_missing(client: &Client, topic: &str) -> Result<bool, Failure> {
 }
 
 /// Combines the outcomes of several attempts. The message lists every failure; the exit code is that of the first.
-pub fn all_tried(outcomes: impl IntoIterator<Item = Result<(), AdminError>>) -> Result<(), Failure> {
-    let mut failures = outcomes.into_iter().filter_map(Result::err).map(Failure::from);
+pub fn all_tried<E: Into<Failure>>(outcomes: impl IntoIterator<Item = Result<(), E>>) -> Result<(), Failure> {
+    let mut failures = outcomes.into_iter().filter_map(Result::err).map(E::into);
     let Some(first) = failures.next() else { return Ok(()) };
     let mut text = first.to_string();
     for failure in failures {

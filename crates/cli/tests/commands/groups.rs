@@ -137,6 +137,12 @@ fn old_records_are_deleted() {
     );
     assert_eq!(delete("end").json(), json!([{"partition": 0, "low_watermark": 3}]));
     assert_eq!(delete("soon").code, 2);
+
+    produce(&dev, "four\n");
+    run("topic alter orders --partitions 2").good();
+    let preview = run("topic delete-records orders --before 4 --dry-run");
+    assert!(preview.stdout.contains("offsets 3 to 3 of orders-0"), "{preview:?}");
+    assert!(preview.code == 4 && preview.stderr.contains("orders-1 ends at offset 0"));
 }
 
 #[test]
