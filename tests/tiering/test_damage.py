@@ -25,7 +25,7 @@ from backups import (
     wait_until_uploaded,
 )
 from harness import TIMEOUT, until
-from topics import create, read, wait_until_tiered, watermarks, write
+from topics import TIERED, create, read, wait_until_tiered, watermarks, write
 
 ALSO_LOCAL = {"remote.storage.enable": "true", "segment.bytes": 1 << 20}
 
@@ -187,8 +187,33 @@ def test_a_quorum_recovery_adopts_a_missed_tier_while_an_earlier_one_awaits_its_
     node.stop(1)
     start_with_recovered_quorum(node, tmp_path / "metadata")
     write(node, "orders", range(3000, 3100))
+    assert "set remote.storage.enable=true before" in node.attempt("doctor").stdout
     node.run("topic alter orders remote.storage.enable=true")
     assert read(node, "orders") == list(range(3100))
+
+
+@pytest.mark.parametrize("settings", [TIERED, {**TIERED, "remote.storage.enable": "false"}], ids=["tiered", "untiered"])
+def test_a_missed_partition_adopts_its_tier_when_it_is_added_again(node, tmp_path, settings):
+    create(node, "orders", settings=settings)
+    save_metadata(node, tmp_path / "metadata")
+    node.run("topic alter orders --partitions 2")
+    node.run("topic alter orders remote.storage.enable=true")
+    # The records get a higher leader epoch than that of a new partition.
+    restart(node)
+    write(node, "orders", range(3000), partition=1)
+    wait_until_tiered(node, "orders", partition=1)
+    node.stop(1)
+    start_with_recovered_quorum(node, tmp_path / "metadata")
+    until("the partition is reported", lambda: "increase the partitions to 2" in node.attempt("doctor").stdout)
+    node.run("topic alter orders --partitions 2")
+    node.run("topic alter orders remote.storage.enable=true")
+    until("the tier is adopted", lambda: watermarks(node, "orders", 1)[1] > 0)
+    _, tiered_end = watermarks(node, "orders", 1)
+    node.run("config alter --cluster klamm.recovery.hold=false")
+    write(node, "orders", range(tiered_end, 6000), partition=1)
+    wait_until_tiered(node, "orders", tiered_end + 1, partition=1)
+    assert read(node, "orders", partition=1) == list(range(6000))
+    assert "unowned" not in node.attempt("doctor").stdout
 
 
 def test_a_restore_salvages_the_batches_around_damage_and_keeps_aborts(node, start, bucket):

@@ -60,7 +60,7 @@ pub(super) fn begin_after_recovery(overlay: &mut Overlay) {
     let image = overlay.image();
     let tiered = image.tiered_topics().filter_map(|name| image.topic_ids().get(name));
     for topic in tiered.copied().collect::<Vec<_>>() {
-        require_adoption(overlay, topic);
+        require_adoption(overlay, partitions_of(overlay.image(), topic));
     }
 }
 
@@ -117,7 +117,7 @@ pub(super) fn begin_on_empty_bucket(overlay: &mut Overlay) {
 }
 
 /// A partition without a pointer may have got one that the recovered metadata lack.
-fn require_adoption(overlay: &mut Overlay, topic: TopicId) {
+fn require_adoption(overlay: &mut Overlay, keys: impl IntoIterator<Item = TopicPartition>) {
     // Metadata from before the cluster had a bucket name no earlier generation, but the bucket may have one.
     let parent = overlay.image().generation().and_then(BucketGeneration::parent);
     let stale = TierPointer {
@@ -125,7 +125,7 @@ fn require_adoption(overlay: &mut Overlay, topic: TopicId) {
         generation: parent.unwrap_or(Uuid::ZERO),
         ..TierPointer::default()
     };
-    for key in partitions_of(overlay.image(), topic) {
+    for key in keys {
         if overlay.image().tier_pointer(key).is_none() {
             overlay.write(tier_record(key, &stale));
         }
@@ -140,8 +140,37 @@ pub(super) fn follow_settings(overlay: &mut Overlay, topic: &str, was_tiered: bo
     };
     match (was_tiered, image.is_tiered(topic)) {
         (true, false) => disable(overlay, id, topic),
-        (false, true) if image.has_recovery_hold() && image.may_have_missed_tier(id) => require_adoption(overlay, id),
+        (false, true) if image.has_recovery_hold() && image.may_have_missed_tier(id) => {
+            require_adoption(overlay, partitions_of(image, id));
+        }
         _ => {}
+    }
+}
+
+/// Partitions that are added during a recovery hold may have existed before the recovery, and have records in the bucket.
+pub(super) fn follow_growth(overlay: &mut Overlay, name: &str, former_count: usize) {
+    let image = overlay.image();
+    let may_have_missed =
+        |id| image.has_recovery_hold() && image.generation().is_some() && image.may_have_missed_tier(id);
+    let Some(topic) = image.topic_by_name(name).filter(|topic| may_have_missed(topic.id)) else {
+        return;
+    };
+    // The recovery has raised the epochs of the other partitions above those that the bucket may contain.
+    let epochs = topic.partitions.iter().map(|state| state.leader_epoch);
+    let floor = epochs.fold(LeaderEpoch(0), Ord::max);
+    let added = Vec::from_iter(partitions_of(image, topic.id).skip(former_count));
+    for &key in &added {
+        let why = Why::new(
+            Cause::EpochFloor,
+            "the partition may have existed before the quorum recovery",
+        );
+        overlay.change(key, why, |draft| {
+            draft.new_epoch = true;
+            draft.epoch_floor = floor;
+        });
+    }
+    if overlay.image().is_tiered(name) {
+        require_adoption(overlay, added);
     }
 }
 

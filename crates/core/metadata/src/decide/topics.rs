@@ -289,11 +289,14 @@ pub(super) fn create_partitions(overlay: &mut Overlay, request: &CreatePartition
     let mut limits = ClusterLimits::of(overlay.image());
     let mut results = Vec::new();
     for (topic, is_repeated) in named_once(&request.topics, |topic| &topic.name) {
+        let known = overlay.image().topic_by_name(&topic.name);
+        let former_count = known.map_or(0, |known| known.partitions.len());
         let outcome = if is_repeated {
             Err(Refusal::new(ErrorCode::InvalidRequest, TWICE))
         } else {
             mirrors::check_writable(overlay.image(), &topic.name)
                 .and_then(|()| add_partitions(overlay, topic, &mut left, &mut limits, request.again))
+                .map(|()| super::tiers::follow_growth(overlay, &topic.name, former_count))
         };
         let (error_code, error_message) = error_fields(&outcome);
         results.push(CreatePartitionsTopicResult {

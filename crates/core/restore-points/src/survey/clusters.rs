@@ -2,13 +2,15 @@
 //!
 //! Only the age of its heartbeat shows that a cluster is gone, because a running cluster may take no restore points.
 
+use std::ops::Range;
+
 use klamm_metadata::Image;
 use klamm_metadata::mirror::MirrorBucket;
 use klamm_metadata_records::requests::BucketStep;
 use klamm_tiering::survey::{Objects, StoreError, found, generations, list, load};
-use klamm_tiering::{Address, Root, keys as tier_keys};
+use klamm_tiering::{Address, KeyName, PartitionPrefix, Root, keys as tier_keys};
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{ClusterId, Timestamp, Uuid};
+use klamm_types::{ClusterId, PartitionId, Timestamp, TopicId, TopicPartition, Uuid};
 
 use super::{Copies, catalog};
 use crate::restore::takeover::Silence;
@@ -158,18 +160,28 @@ pub async fn unowned(store: &dyn Objects, image: &Image) -> Result<Vec<String>, 
         }
         for topic in catalog::tiered_topics(store, &[generation]).await? {
             let id = topic.listed.id;
-            let remedy = match image.topic(id) {
-                _ if image.tier_purge(id).is_some() => continue,
-                Some(known) if image.is_tiered(&known.name) => continue,
-                Some(_) if image.has_recovery_hold() => {
-                    "set remote.storage.enable=true before you release the hold".to_owned()
-                }
-                _ => format!(
-                    "`klamm backup restore {} --as NAME --generation={generation}` brings them back",
-                    topic.listed.name
-                ),
+            let known = image.topic(id);
+            let count = known.map_or(0, |known| known.partitions.len());
+            let is_tiered = known.is_some_and(|known| image.is_tiered(&known.name));
+            let unserved = if is_tiered { count } else { 0 }..topic.listed.partitions;
+            let Some(first) = first_with_records(store, image, (generation, id), unserved.clone()).await? else {
+                continue;
             };
-            let folder = tier_keys::topic_prefix(generation, id);
+            let remedy = if known.is_some() && image.has_recovery_hold() {
+                let grow = (count < unserved.end).then(|| format!("increase the partitions to {}", unserved.end));
+                let enable = (!is_tiered).then(|| "set remote.storage.enable=true".to_owned());
+                let steps = Vec::from_iter(grow.into_iter().chain(enable));
+                format!("{} before you release the hold", steps.join(" and "))
+            } else {
+                let name = &topic.listed.name;
+                format!("`klamm backup restore {name} --as NAME --generation={generation}` brings them back")
+            };
+            // An operator may delete the named folder, so that folder must contain no served partition.
+            let folder = if is_tiered {
+                first.to_string()
+            } else {
+                tier_keys::topic_prefix(generation, id)
+            };
             lines.push(format!(
                 "{folder} has tiered records of {} that no topic serves; {remedy}",
                 topic.listed.name
@@ -183,4 +195,34 @@ pub async fn unowned(store: &dyn Objects, image: &Image) -> Result<Vec<String>, 
     }
     lines.truncate(UNOWNED_MAX);
     Ok(lines)
+}
+
+/// The folder of one of these partitions that has a data object or a manifest that no waiting purge includes.
+async fn first_with_records(
+    store: &dyn Objects,
+    image: &Image,
+    (generation, topic): (Uuid, TopicId),
+    partitions: Range<usize>,
+) -> Result<Option<PartitionPrefix>, StoreError> {
+    let purge = image.tier_purge(topic);
+    if partitions.is_empty() || purge.is_some_and(|purge| purge.is_topic_gone()) {
+        return Ok(None);
+    }
+    let folders = store.folders(tier_keys::topic_prefix(generation, topic)).await?;
+    let numbers = folders.iter().filter_map(|name| name.parse::<u16>().ok());
+    for number in Vec::from_iter(numbers.filter(|&number| partitions.contains(&number.into()))) {
+        let partition = PartitionId(number.into());
+        let prefix = PartitionPrefix {
+            generation,
+            partition: TopicPartition { topic, partition },
+        };
+        let listed = list(store, Address::own(prefix.to_string()), None).await?;
+        let is_kept = |epoch| purge.is_none_or(|purge| !purge.covers(partition, epoch));
+        let mut names = listed.iter().filter_map(|object| KeyName::parse(&object.key));
+        // A manifest may list inherited objects.
+        if names.any(|name| matches!(name, KeyName::Data { .. } | KeyName::Manifest { .. }) && is_kept(name.epoch())) {
+            return Ok(Some(prefix));
+        }
+    }
+    Ok(None)
 }

@@ -293,6 +293,24 @@ fn only_a_purge_after_the_recovery_rules_out_a_missed_tier() {
 }
 
 #[test]
+fn a_partition_that_is_added_during_the_recovery_hold_adopts_its_former_tier() {
+    let world = after(&[
+        "boot 1 disks=a bucket",
+        "create t replicas=1 remote.storage.enable=true",
+        "recover",
+        "boot 1 disks=a bucket",
+        "grow t to=2",
+        "set cluster klamm.recovery.hold=false",
+        "grow t to=3",
+    ]);
+    let keys = world.overlay().partitions_where(|_, _| true);
+    let adopts = Vec::from_iter(keys.iter().map(|&key| world.image.awaits_adoption(key)));
+    assert_eq!(adopts, [true, true, false]);
+    let [old, again, new] = ["t-0", "t-1", "t-2"].map(|name| world.partition(name).leader_epoch.0);
+    assert!(again >= old && old > 0 && new == 0, "{old}, {again}, {new}");
+}
+
+#[test]
 fn only_the_latest_round_commits_a_restore_point() {
     let mut world = after(&["boot 1 disks=a bucket"]);
     let update = |world: &mut World, broker, update| {
