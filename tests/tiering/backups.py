@@ -101,8 +101,8 @@ def damage(paths, number):
     return path
 
 
-def wait_until_uploaded(cluster, topic):
-    until("the records are tiered", lambda: cluster.json(f"topic tiers {topic}")["partitions"][0]["waiting"] == 0)
+def wait_until_uploaded(cluster, topic, partition=0):
+    until("the records are tiered", lambda: cluster.json(f"topic tiers {topic}")["partitions"][partition]["waiting"] == 0)
 
 
 def wait_until_independent(cluster):

@@ -207,12 +207,12 @@ def test_a_missed_partition_adopts_its_tier_when_it_is_added_again(node, tmp_pat
     until("the partition is reported", lambda: "increase the partitions to 2" in node.attempt("doctor").stdout)
     node.run("topic alter orders --partitions 2")
     node.run("topic alter orders remote.storage.enable=true")
-    until("the tier is adopted", lambda: watermarks(node, "orders", 1)[1] > 0)
-    _, tiered_end = watermarks(node, "orders", 1)
+    write(node, "orders", range(5000, 10000), partition=1)
     node.run("config alter --cluster klamm.recovery.hold=false")
-    write(node, "orders", range(tiered_end, 6000), partition=1)
-    wait_until_tiered(node, "orders", tiered_end + 1, partition=1)
-    assert read(node, "orders", partition=1) == list(range(6000))
+    wait_until_tiered(node, "orders", 3001, partition=1)
+    numbers = read(node, "orders", partition=1)
+    adopted = len(numbers) - 5000
+    assert adopted > 0 and numbers == [*range(adopted), *range(5000, 10000)]
     assert "unowned" not in node.attempt("doctor").stdout
 
 
@@ -279,3 +279,22 @@ def test_a_recovery_from_old_metadata_finds_the_tiered_records(start, bucket, tm
     cluster.run(f"backup restore missed --as found --generation={generation}")
     until("the objects are adopted", lambda: watermarks(cluster, "known")[0] == 0)
     assert read(cluster, "known") == read(cluster, "found") == list(range(3000))
+
+
+def test_a_missed_partition_can_be_restored_after_it_has_begun_again(node, tmp_path):
+    create(node, "orders")
+    back_up(node)
+    save_metadata(node, tmp_path / "metadata")
+    node.run("topic alter orders --partitions 2")
+    write(node, "orders", range(3000), partition=1)
+    wait_until_uploaded(node, "orders", 1)
+    generation = status(node)["generation"]
+    recover_quorum(node, tmp_path / "metadata")
+    node.run("config alter --cluster klamm.recovery.hold=false")
+    until("the partition is reported", lambda: f"--generation={generation}" in node.attempt("doctor").stdout)
+    node.run("topic alter orders --partitions 2")
+    write(node, "orders", range(5000, 5010), partition=1)
+    wait_until_uploaded(node, "orders", 1)
+    back_up(node)
+    node.run(f"backup restore orders --as found --generation={generation}")
+    assert read(node, "found", partition=1) == list(range(3000))

@@ -29,7 +29,7 @@ pub struct RestoreTopic {
     new_name: Option<String>,
     #[command(flatten)]
     point: PointChoice,
-    /// Read the cluster with this folder in the bucket. If its newest point lacks the topic, the tiered records are used.
+    /// Read this folder of the bucket. If its newest point lacks the topic, the tiered records are used.
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     generation: Option<String>,
     /// The rate limit for all downloads in bytes per second, such as 50MiB.

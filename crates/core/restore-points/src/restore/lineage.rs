@@ -27,6 +27,12 @@ impl Lineage {
         Lineage(std::iter::successors(Some(newest), parent).take(roots.len()).collect())
     }
 
+    /// A generation and its ancestors, without the generations that have followed it.
+    pub fn until(generation: Uuid, roots: &[Root]) -> Option<Lineage> {
+        let newest = roots.iter().find(|root| root.generation == generation)?;
+        Some(Lineage::ending_at(*newest, roots))
+    }
+
     /// Every cluster, and each branch of one.
     pub fn all(roots: &[Root]) -> Vec<Lineage> {
         let is_newest = |root: &&Root| roots.iter().all(|other| other.parent != Some(root.generation));

@@ -10,6 +10,7 @@ use klamm_tiering::{Address, KeyName, Manifest, PartitionPrefix, TopicDescriptio
 use klamm_types::{Offset, PartitionId, TopicId, TopicPartition, Uuid, validate_topic_name};
 
 use super::Copies;
+use super::logs::tiered_end;
 use crate::Point;
 use crate::restore::topics::{self, SourceTopic};
 
@@ -89,6 +90,27 @@ pub async fn tiered_topics(store: &dyn Objects, lineage: &[Uuid]) -> Result<Vec<
         }
     }
     Ok(by_name.values().map(topics::of_manifest).collect())
+}
+
+/// The end of the newest object in each partition.
+pub async fn tiered_ends(
+    store: &dyn Objects,
+    lineage: &[Uuid],
+    topic: &SourceTopic,
+) -> Result<Vec<Offset>, StoreError> {
+    let mut ends = Vec::new();
+    for partition in (0..).map(PartitionId).take(topic.listed.partitions) {
+        let partition = TopicPartition {
+            topic: topic.listed.id,
+            partition,
+        };
+        let mut end = Offset(0);
+        for &generation in lineage {
+            end = end.max(tiered_end(store, PartitionPrefix { generation, partition }).await?);
+        }
+        ends.push(end);
+    }
+    Ok(ends)
 }
 
 /// A manifest of the topic, with the highest known partition count. `None` if the topic is deleted. If all manifests

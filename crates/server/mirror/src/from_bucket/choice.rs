@@ -9,7 +9,7 @@ use klamm_metadata_records::id_bytes;
 use klamm_mirroring::omission::Kind;
 use klamm_restore_points::restore::lineage::Lineage;
 use klamm_restore_points::restore::takeover::{Doubt, Silence, check_gone};
-use klamm_restore_points::survey::catalog::tiered_topics;
+use klamm_restore_points::survey::catalog::{tiered_ends, tiered_topics};
 use klamm_restore_points::survey::clusters::{self, FoundPoint, Points, choose_point};
 use klamm_restore_points::survey::conflicts::Disputes;
 use klamm_restore_points::survey::{self, Copies};
@@ -68,26 +68,8 @@ pub(crate) async fn find(links: &Links, mut link: Link, choice: BucketChoice) ->
         None => None,
     };
     if let Some(name) = link.restored_topic() {
-        let has_topic = |point: &Point| {
-            point
-                .topics
-                .values()
-                .any(|topic| topic.name == name && !topic.is_excluded())
-        };
-        point = point.filter(|point| has_topic(point) && !is_internal_topic(name));
-        // A topic that a quorum recovery has missed may still have its tiered records.
-        let may_use_tier = point.is_none() && wanted == Wanted::Newest && choice.generation.is_some();
-        let tiered = if may_use_tier {
-            tiered_topics(store, generations).await.map_err(unusable)?
-        } else {
-            Vec::new()
-        };
-        if point.is_none() && tiered.iter().all(|topic| topic.listed.name != name) {
-            return Err(not_found(format!(
-                "There is no restore point, or it has no records of the topic '{name}'. If the topic was deleted, choose \
-                 an earlier point with --as-of or --point; `klamm backup list` shows the points."
-            )));
-        }
+        let may_use_tier = wanted == Wanted::Newest && choice.generation.is_some();
+        point = point_for_topic(links, store, &lineage, name, point, may_use_tier).await?;
     }
     link.bootstrap_servers = source.url().to_string();
     // A dry run needs the age of the point too.
@@ -102,6 +84,38 @@ pub(crate) async fn find(links: &Links, mut link: Link, choice: BucketChoice) ->
     }
     link.source_cluster_id = point.map_or_else(|| lineage.newest().cluster_id.to_string(), |point| point.cluster_id);
     Ok(link)
+}
+
+/// `None` chooses the tiered records, which may be all that is left of a topic that a quorum recovery has missed.
+async fn point_for_topic(
+    links: &Links,
+    store: &BucketObjects,
+    lineage: &Lineage,
+    name: &str,
+    point: Option<Point>,
+    may_use_tier: bool,
+) -> Result<Option<Point>, RequestError> {
+    let backed_up = point.as_ref().and_then(|point| point.topic_named(name));
+    let backed_up = backed_up.filter(|_| !is_internal_topic(name));
+    let current = links.port.image().generation().map(|own| own.id);
+    let has_ended = is_own_cluster(links, lineage) && current != Some(lineage.newest().generation);
+    if may_use_tier && (backed_up.is_none() || has_ended) {
+        let generations = &lineage.generations();
+        let tiered = tiered_topics(store, generations).await.map_err(unusable)?;
+        if let Some(tiered) = tiered.iter().find(|topic| topic.listed.name == name) {
+            let Some(backed_up) = backed_up else { return Ok(None) };
+            if backed_up.trails(&tiered_ends(store, generations, tiered).await.map_err(unusable)?) {
+                return Ok(None);
+            }
+        }
+    }
+    if backed_up.is_none() {
+        return Err(not_found(format!(
+            "There is no restore point, or it has no records of the topic '{name}'. If the topic was deleted, choose an \
+             earlier point with --as-of or --point; `klamm backup list` shows the points."
+        )));
+    }
+    Ok(point)
 }
 
 /// A point that may belong to an abandoned history is used only if the operator has named exactly that point.
@@ -172,6 +186,13 @@ async fn find_cluster(
             lineage => return Ok(lineage?),
         }
     }
+    // Later generations would hide the records that a quorum recovery has missed.
+    if let Some(generation) = wanted.filter(|_| link.restored_topic().is_some()) {
+        let lineage = source.lineage_until(generation).await?;
+        if is_own_cluster(links, &lineage) {
+            return Ok(lineage);
+        }
+    }
     let lineage = source.lineage(&own, wanted).await?;
     if own.contains(&lineage.newest().generation) && !link.restores() {
         return Err(invalid(format!(
@@ -180,6 +201,11 @@ async fn find_cluster(
         )));
     }
     Ok(lineage)
+}
+
+fn is_own_cluster(links: &Links, lineage: &Lineage) -> bool {
+    let (image, root) = (links.port.image(), lineage.newest());
+    image.cluster_id() == Some(root.cluster_id) && image.bucket_origin(root.generation).is_none()
 }
 
 async fn no_point(

@@ -118,9 +118,18 @@ impl Source {
         Err(BucketError::Ambiguous { url, clusters })
     }
 
-    /// The generations of the link's source, newest first.
+    pub async fn lineage_until(&self, generation: Uuid) -> Result<Lineage, BucketError> {
+        let roots = roots(&self.open().await?).await?;
+        Lineage::until(generation, &roots).ok_or_else(|| BucketError::NoSuchGeneration(self.url.clone()))
+    }
+
+    /// The generations of the link's source, newest first. A restore of one topic stays with its chosen generation.
     pub async fn generations(&self, link: &Link) -> Result<Vec<Uuid>, BucketError> {
-        Ok(self.lineage(&[], generation_of(link)).await?.generations())
+        let lineage = match generation_of(link) {
+            Some(generation) if link.restored_topic().is_some() => self.lineage_until(generation).await?,
+            generation => self.lineage(&[], generation).await?,
+        };
+        Ok(lineage.generations())
     }
 
     /// All callers share one download.

@@ -319,7 +319,7 @@ pub(super) fn limit_of(catalog: &Catalog) -> Omission {
         }
         None => Kind::Cluster.warn(
             "backups",
-            "the source has none, so the bucket lacks untiered topics, the latest records, group offsets and default \
+            "the copy uses no restore point, so it lacks untiered topics, the latest records, group offsets and default \
              settings, and a promotion may split transactions",
         ),
     }
