@@ -112,7 +112,7 @@ impl Surroundings {
             finish(survey::point(&self.store.faultless(), key, Copies::Original)).expect("the point was stored");
         let mut needs = vec![(point.metadata.to_string(), None)];
         for (partition, entry) in point.entries() {
-            let objects = self.objects_in(&point, partition).unwrap_or_default();
+            let objects = objects_in(&self.store.faultless(), &point, partition).unwrap_or_default();
             let named = objects.iter().map(|object| &object.address.key).chain(&entry.index);
             needs.extend(named.map(|key| (keys::stored(key).to_owned(), Some(partition))));
         }
@@ -129,15 +129,6 @@ impl Surroundings {
             point: Arc::new(point),
             needs,
         });
-    }
-
-    fn objects_in(&self, point: &Point, partition: TopicPartition) -> Result<Vec<ObjectEntry>, StoreError> {
-        let prefix = PartitionPrefix {
-            generation: point.generation,
-            partition,
-        };
-        let located = Located::Entry(prefix, point.entry(partition).cloned().unwrap_or_default());
-        Ok(finish(logs::log(&self.store.faultless(), &located, Offset(0)))?.objects)
     }
 
     /// The objects that a live partition serves.
@@ -259,7 +250,11 @@ fn needed_deletion(clusters: &[Cluster], around: &Surroundings) -> Option<String
         for (key, partition) in kept.needs.iter().filter(|(key, _)| ledger.deleted.contains_key(key)) {
             // The point may find a copy of the object by now.
             let what = match *partition {
-                Some(partition) => blame(around.objects_in(&kept.point, partition), kept.cluster, partition.topic),
+                Some(partition) => blame(
+                    objects_in(&around.store.faultless(), &kept.point, partition),
+                    kept.cluster,
+                    partition.topic,
+                ),
                 None => Some(format!("{key} is deleted")),
             };
             if let Some(what) = what {
@@ -322,8 +317,17 @@ pub fn settled(cluster: &Cluster, around: &mut Surroundings) {
     }
 }
 
+fn objects_in(store: &Reader<'_>, point: &Point, partition: TopicPartition) -> Result<Vec<ObjectEntry>, StoreError> {
+    let prefix = PartitionPrefix {
+        generation: point.generation,
+        partition,
+    };
+    let located = Located::Entry(prefix, point.entry(partition).cloned().unwrap_or_default());
+    Ok(finish(logs::log(store, &located, Offset(0)))?.objects)
+}
+
 fn read_all(around: &Surroundings, point: &Point, key: TopicPartition) -> Result<BTreeMap<Offset, u32>, StoreError> {
-    let batches = read_batches(around, &around.store.reader(), point, key)?;
+    let batches = read_batches(&around.store.reader(), point, key)?;
     Ok(batches
         .iter()
         .map(|batch| (batch.next_offset(), batch.header().crc))
@@ -331,15 +335,11 @@ fn read_all(around: &Surroundings, point: &Point, key: TopicPartition) -> Result
 }
 
 /// The partition's batches in a point, without placeholders.
-pub fn read_batches(
-    around: &Surroundings,
-    store: &Reader<'_>,
-    point: &Point,
-    key: TopicPartition,
-) -> Result<Vec<Batch>, StoreError> {
+pub fn read_batches(store: &Reader<'_>, point: &Point, key: TopicPartition) -> Result<Vec<Batch>, StoreError> {
     let bounds = point.entry(key).map(|entry| entry.bounds).unwrap_or_default();
     let mut read: Vec<Batch> = Vec::new();
-    for object in around.objects_in(point, key)? {
+    // Like a restore, this uses another copy of an inherited object if the listed copy has vanished.
+    for object in objects_in(store, point, key)? {
         let (batches, _) = finish(logs::read(store, &object, &mut None, bounds.log_start..bounds.end))?;
         // The tier and the backup may overlap.
         let end = read.last().map_or(Offset(0), Batch::next_offset);

@@ -191,8 +191,7 @@ impl Cluster {
             inside.extend(commits);
             let mut expected = committed(below);
             expected.retain(|record| record.offset >= entry.bounds.log_start);
-            let read =
-                read_batches(around, &around.store.faultless(), point, key).map_err(|error| error.to_string())?;
+            let read = read_batches(&around.store.faultless(), point, key).map_err(|error| error.to_string())?;
             let is_equal = if point.topics[&key.topic].name == TABLE {
                 table_of(committed(&read)) == table_of(expected)
             } else {
