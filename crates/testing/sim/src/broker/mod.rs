@@ -91,6 +91,8 @@ pub struct Broker {
     pub entry_coming: bool,
     /// The machine is lost, or was switched off after its removal from the cluster. It never starts again.
     pub is_gone: bool,
+    /// The broker has not registered since its broken disk was replaced.
+    pub has_new_disk: bool,
     /// A fault strikes when the broker next commits a move between its disks.
     pub awaits_interruption: bool,
     pub snapshot: Option<VolumeSnapshot>,
@@ -186,6 +188,7 @@ impl Broker {
             hangs: None,
             entry_coming: false,
             is_gone: false,
+            has_new_disk: false,
             awaits_interruption: false,
             snapshot: None,
             was_rolled_back: false,

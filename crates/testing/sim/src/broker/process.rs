@@ -196,6 +196,9 @@ impl World {
         }
         self.brokers[index].store_epoch(epoch);
         self.say_of(index, format_args!("is registered with epoch {epoch}"));
+        if std::mem::take(&mut self.brokers[index].has_new_disk) {
+            self.note_elected_without_logs(index);
+        }
         let reported = process.host.roster.registered(epoch);
         self.for_each_replica(index, process, |world, here| {
             world.feed(here, Event::Registered { broker_epoch: epoch });

@@ -1,6 +1,6 @@
 //! Sees the committed log of each partition, and compares the transactions in it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use klamm_invariants::{Broken, Ending, Invariant, OffsetsWithTransaction, OpenTransactions, TransactionWhole};
@@ -31,6 +31,8 @@ pub struct Observer {
     once_aborted: Vec<Vec<Aborted>>,
     /// By partition: the first offset that the observer has seen. A log that is shown again may lack its front.
     first_seen: Vec<Option<Offset>>,
+    /// By partition: the producers of which the observer has seen a marker, and therefore all later batches.
+    marked: Vec<BTreeSet<ProducerId>>,
     /// By partition: whether the batches still come from a mirror's source, whose transactions are not numbered.
     is_mirrored: Vec<bool>,
     /// By partition: the batches of open transactions, as last offset, producer and base offset.
@@ -51,6 +53,7 @@ impl Observer {
             aborted: vec![Vec::new(); partitions],
             once_aborted: vec![Vec::new(); partitions],
             first_seen: vec![None; partitions],
+            marked: vec![BTreeSet::new(); partitions],
             is_mirrored: vec![setup.mirroring; partitions],
             undecided: vec![BTreeMap::new(); partitions],
             offsets: BTreeMap::new(),
@@ -105,6 +108,7 @@ impl Observer {
     pub fn skipped(&mut self, partition: usize) {
         self.partitions[partition] = OpenTransactions::default();
         self.undecided[partition].clear();
+        self.marked[partition].clear();
     }
 
     /// A batch is committed for the first time, in a log with this start.
@@ -140,7 +144,8 @@ impl Observer {
             TxnResult::Abort => Ending::Aborted,
         };
         // The replicas may remember a transaction whose batches were all deleted before the observer saw the log.
-        let unseen = (first_seen > Offset(0)).then_some((Offset(first_seen.0 - 1), Offset(first_seen.0 - 1)));
+        let may_be_unseen = self.marked[partition].insert(producer) && first_seen > Offset(0);
+        let unseen = may_be_unseen.then_some((Offset(first_seen.0 - 1), Offset(first_seen.0 - 1)));
         if let Some((first, last)) = open
             .batches_of(producer)
             .or(unseen)

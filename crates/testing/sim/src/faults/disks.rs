@@ -58,6 +58,7 @@ impl World {
             let random = self.random();
             self.note_indispensable(broker, 0..self.ledgers.len());
             self.brokers[broker].replace_disks(random);
+            self.brokers[broker].has_new_disk = true;
             self.say_of(broker, format_args!("gets an empty disk"));
             self.start_after(broker, 20 * MS);
         }

@@ -57,6 +57,17 @@ impl World {
         }
     }
 
+    /// The controller may have made the broker a partition's last electable replica before it learnt of the empty disk.
+    pub fn note_elected_without_logs(&mut self, broker: usize) {
+        let node = self.brokers[broker].node;
+        for partition in 0..self.ledgers.len() {
+            let last_known = self.controller.state(partition).map(|state| &state.last_known_elr[..]);
+            if matches!(last_known, Some([only]) if only.broker == node) {
+                self.note_indispensable(broker, partition..partition + 1);
+            }
+        }
+    }
+
     /// Every write to one disk fails. The process notices that a little later, and runs on with its other disks.
     pub(super) fn fail_drive(&mut self, victim: usize, drive: usize, lasts: Time) {
         if self.disk_losses >= self.plan.setup.disk_losses_max || self.brokers[victim].process.is_none() {
