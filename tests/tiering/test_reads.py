@@ -63,7 +63,8 @@ def test_old_records_are_read_like_local_ones(start, tmp_path):
 
 
 def test_a_slow_store_delays_only_the_partitions_that_need_it(store, start):
-    cluster = start(nodes=1, **store.settings)
+    # A replaced manifest must outlast the delay of its download.
+    cluster = start(nodes=1, tier_delete_delay_ms=60_000, **store.settings)
     topics.create(cluster, "old", partitions=4, settings=REMOTE_ONLY)
     topics.create(cluster, "live", settings={})
     for partition in range(4):
