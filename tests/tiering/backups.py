@@ -102,7 +102,8 @@ def damage(paths, number):
 
 
 def wait_until_uploaded(cluster, topic, partition=0):
-    until("the records are tiered", lambda: cluster.json(f"topic tiers {topic}")["partitions"][partition]["waiting"] == 0)
+    command = f"topic tiers {topic}"
+    until("the records are tiered", lambda: cluster.json(command)["partitions"][partition]["waiting"] == 0)
 
 
 def wait_until_independent(cluster):
