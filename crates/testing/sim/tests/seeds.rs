@@ -211,6 +211,16 @@ fn tiers_and_disks_survive_unclean_elections_and_quorum_recoveries() {
 }
 
 #[test]
+fn harmless_runs_raise_no_alarm() {
+    // An abort marker ends no transaction, and a broker is elected just after it has lost its disk.
+    for outcome in outcomes([1_364_525_445, 1_364_528_502].into_iter(), Options::default()) {
+        assert_eq!(outcome.violation, None, "seed {}", outcome.plan.seed);
+    }
+    // One of an object's two copies has vanished.
+    assert_eq!(klamm_sim::lives::run(1_939_121_445).broken, None);
+}
+
+#[test]
 fn a_seed_twice_is_the_same_run() {
     let [one, other] = [(); 2].map(|()| run(5, Options::default(), Keep::All));
     assert_eq!(one.lines, other.lines);
