@@ -54,10 +54,16 @@ class Figures(unittest.TestCase):
         self.assertEqual(self.read("README.md"), before)
         self.assertEqual(self.error(), "")
         self.assertIn("killed | 1.2 s |", self.read("README.md"))
-        self.assertIn("found 7 lost", self.read("README.md"))
+        self.assertIn("found\n7 lost", self.read("README.md"))
         self.assertIn("is killed | 1234 / 2345 / 3456 ms |", self.read(RECORD))
-        self.assertNotIn("recovered in time in every run", self.read(RECORD))
+        self.assertNotIn("recovered in time in every recorded run", self.read(RECORD))
         self.assertEqual(self.error("--check"), "")
+
+    def test_the_longest_gaps_are_ordered_across_units(self):
+        self.change_result("kill-two", "Klamm", {"scenario": "second", "write gap": "1 / 2 / 98000 ms"})
+        self.change_result("storm", "Klamm", {"scenario": "first", "write gap": "1.0 / 2.0 / 99.0 s"})
+        self.assertEqual(self.error(), "")
+        self.assertIn("--- |\n| first | 1.0 / 2.0 / 99.0 s |\n| second | 1 / 2 / 98000 ms |", self.read(RECORD))
 
     def test_a_missing_result_is_named(self):
         self.change_result("pause-leader", "Apache Kafka", {"fault": "another"})

@@ -34,7 +34,7 @@ const MISUSED: u8 = 2;
 enum Command {
     /// List the faults, and the checklist entries that none of them covers.
     List,
-    /// Run faults under load, each on a new cluster.
+    /// Run faults under load. Each fault gets a new cluster, which its runs share.
     Run(Box<RunArgs>),
     /// Run a client in its own process, so that a fault can pause it.
     #[command(hide = true)]
