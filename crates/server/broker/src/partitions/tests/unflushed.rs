@@ -24,12 +24,18 @@ async fn replicated() -> (Cluster, Vec<Arc<SimDisk>>) {
     (cluster, disks)
 }
 
+/// Looks at a copy that has lost power, because the live disk shows a change of the mark before its directory is synced.
+fn is_durably_marked(disk: &SimDisk) -> bool {
+    let copy = SimDisk::from_state(disk.state());
+    copy.crash(&mut |_| 0);
+    UnflushedMark::is_set(&copy, Path::new(DIRECTORY)).unwrap()
+}
+
 /// Produces until every disk has the mark, or none has. Returns the number of records.
 async fn produce_until_marked(cluster: &Cluster, disks: &[Arc<SimDisk>], marked: bool) -> i64 {
-    let is_set = |disk: &Arc<SimDisk>| UnflushedMark::is_set(disk.as_ref(), Path::new(DIRECTORY)).unwrap();
     loop {
         let produced = produce(cluster.node(0), ORDERS, "a").await.unwrap();
-        if disks.iter().all(|disk| is_set(disk) == marked) {
+        if disks.iter().all(|disk| is_durably_marked(disk) == marked) {
             return produced.base_offset.0 + 1;
         }
     }
