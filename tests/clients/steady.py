@@ -97,6 +97,7 @@ class Scene(contextlib.ExitStack):
         super().__init__()
         self.klamm, self.bootstrap, self.interval_ms = klamm, bootstrap, interval_ms
         self.running: list[Running] = []
+        self.feeders: list[subprocess.Popen[bytes]] = []
         self._names = (f"name-{number}" for number in itertools.count())
 
     def __enter__(self) -> Self:
@@ -121,7 +122,7 @@ class Scene(contextlib.ExitStack):
         for partition in partitions:
             command = [self.klamm, "-b", self.bootstrap, "--timeout=300", "produce", topic, f"--partition={partition}"]
             feeder = subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, bufsize=0)
-            self.enter_context(feeder)
+            self.feeders.append(self.enter_context(feeder))
             self.callback(feeder.kill)
             threading.Thread(target=feed, args=(feeder, self.interval_ms, record_bytes), daemon=True).start()
 
