@@ -281,8 +281,9 @@ def test_a_recovery_from_old_metadata_finds_the_tiered_records(start, bucket, tm
     assert read(cluster, "known") == read(cluster, "found") == list(range(3000))
 
 
-def test_a_missed_partition_can_be_restored_after_it_has_begun_again(node, tmp_path):
-    create(node, "orders")
+def test_a_missed_partition_can_be_restored_after_it_has_begun_again(node, bucket, tmp_path):
+    create(node, "orders", settings=ALSO_LOCAL)
+    write(node, "orders", range(10))
     back_up(node)
     save_metadata(node, tmp_path / "metadata")
     node.run("topic alter orders --partitions 2")
@@ -291,10 +292,18 @@ def test_a_missed_partition_can_be_restored_after_it_has_begun_again(node, tmp_p
     generation = status(node)["generation"]
     recover_quorum(node, tmp_path / "metadata")
     node.run("config alter --cluster klamm.recovery.hold=false")
-    until("the partition is reported", lambda: f"--generation={generation}" in node.attempt("doctor").stdout)
+    remedy = f"--generation={generation} --tiered"
+    until("the partition is reported", lambda: remedy in node.attempt("doctor").stdout)
     node.run("topic alter orders --partitions 2")
     write(node, "orders", range(5000, 5010), partition=1)
     wait_until_uploaded(node, "orders", 1)
     back_up(node)
-    node.run(f"backup restore orders --as found --generation={generation}")
+    shown = node.run(f"backup restore orders --as point --generation={generation}")
+    assert "offsets 0 to 2999 of orders-1" in shown and remedy in shown
+    assert read(node, "point") == list(range(10))
+    shown = node.run(f"backup restore orders --as found {remedy}")
+    assert "not a consistent snapshot" in shown
     assert read(node, "found", partition=1) == list(range(3000))
+    for folder in bucket.glob(f"{generation}/*/1"):
+        shutil.rmtree(folder)
+    assert "no object of this partition" in refusal(node, f"backup restore orders --as lost {remedy}")

@@ -315,7 +315,7 @@ def test_a_share_group_resumes_at_its_start_offset(start, bucket):
 def test_without_backups_the_tiered_records_are_attached(start, bucket, tmp_path, has_bucket):
     old = start(nodes=1, bucket_url=url(bucket))
     new = start(nodes=1, **({"bucket_url": url(tmp_path / "own")} if has_bucket else {}))
-    create(old, "orders")
+    create(old, "orders", partitions=2)
     create(old, "plain", settings={})
     for numbers, end in (range(700), "abort"), (range(700, 1400), "commit"):
         client = transactional(old, "writer")
@@ -327,7 +327,10 @@ def test_without_backups_the_tiered_records_are_attached(start, bucket, tmp_path
     new.run(f"bucket attach old --from {url(bucket)}")
     write(old, "orders", range(1400, 1500))
     until("the new records are copied", lambda: is_current(new, old, "orders"))
-    new.run("mirror promote old")
+    destroy(old)
+    shutil.rmtree(next(bucket.glob("*/*/1")))
+    assert "no object of this partition" in refusal(new, "mirror promote old")
+    new.run("mirror promote old --accept-omissions")
     assert [topic["topic"] for topic in new.json("mirror status old")["topics"]] == ["orders"]
     assert read(new, "orders") == list(range(700, 1500))
     assert ("remote.storage.enable" in own_settings(new, "orders")) == has_bucket

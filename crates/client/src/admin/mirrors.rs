@@ -53,6 +53,8 @@ pub struct BucketOptions {
     pub topic: Option<String>,
     /// The name of that topic in this cluster, if it differs.
     pub new_name: Option<String>,
+    /// With `topic`: restores the topic's tiered records instead of a restore point. They are not a consistent snapshot.
+    pub tiered: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -382,6 +384,7 @@ impl Admin {
                 .and_then(|bucket| bucket.new_name.as_deref())
                 .or(topic)
                 .unwrap_or_default(),
+            tiered: bucket.is_some_and(|bucket| bucket.tiered),
             source_kind: bucket.map_or(0, |bucket| if bucket.restores { 2 } else { 1 }),
             generation: generation.unwrap_or_default(),
             // A time before 1970 must not turn into "the newest point".
@@ -415,8 +418,8 @@ fn explain_old_broker(error: AdminError) -> AdminError {
         } => AdminError::Refused {
             what: "sending the request".to_owned(),
             code: ErrorCode::UnsupportedVersion,
-            message: "The broker is too old to exclude topics, to accept omissions or to read a bucket. Upgrade the \
-                      cluster."
+            message: "The broker is too old to exclude topics, to accept omissions or to read a bucket in this way. \
+                      Upgrade the cluster."
                 .to_owned(),
         },
         error => error,

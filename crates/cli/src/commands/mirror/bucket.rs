@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use clap::builder::NonEmptyStringValueParser;
 use klamm_client::admin::{BucketOptions, BucketSource, NewMirror, PlanRate};
 use klamm_client::{Client, ClientConfig};
 use klamm_metadata::mirror::TopicPattern;
@@ -25,7 +26,7 @@ pub struct Place {
     #[arg(long, value_name = "URL")]
     from: String,
     /// The folder below the URL that belongs to the wanted cluster, if several clusters share the URL.
-    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    #[arg(long, value_name = "ID", allow_hyphen_values = true, value_parser = NonEmptyStringValueParser::new())]
     generation: Option<String>,
 }
 

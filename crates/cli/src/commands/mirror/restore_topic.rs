@@ -1,5 +1,6 @@
 //! `klamm backup restore`: restores one topic into a cluster that is in use. A temporary mirror does the work.
 
+use clap::builder::NonEmptyStringValueParser;
 use klamm_client::ErrorCode;
 use klamm_client::admin::{Admin, ConfigResource, NewMirror, PlanRate};
 use klamm_metadata::config::check_topic_setting;
@@ -29,9 +30,14 @@ pub struct RestoreTopic {
     new_name: Option<String>,
     #[command(flatten)]
     point: PointChoice,
-    /// Read this folder of the bucket. If its newest point lacks the topic, the tiered records are used.
-    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    /// Read this folder of the bucket, such as the generation before a quorum recovery. If its newest point lacks the
+    /// topic, the tiered records are used.
+    #[arg(long, value_name = "ID", allow_hyphen_values = true, value_parser = NonEmptyStringValueParser::new())]
     generation: Option<String>,
+    /// Restore the topic's tiered records instead of a restore point. They may be newer or older than the point, and are
+    /// not a consistent snapshot.
+    #[arg(long, conflicts_with_all = ["as_of", "point"])]
+    tiered: bool,
     /// The rate limit for all downloads in bytes per second, such as 50MiB.
     #[arg(long, value_parser = parse_rate, default_value = "unlimited")]
     rate: PlanRate,
@@ -117,6 +123,7 @@ impl RestoreTopic {
         let mut options = self.consent.options();
         self.point.apply(&mut options);
         options.generation.clone_from(&self.generation);
+        options.tiered = self.tiered;
         options.topic = Some(self.name.as_str().to_owned());
         options.new_name = Some(new_name.to_owned());
         let name: String = format!("restore-{new_name}").chars().take(NAME_CHARS_MAX).collect();

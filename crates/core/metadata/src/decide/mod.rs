@@ -54,7 +54,7 @@ pub use overlay::Overlay;
 pub(crate) use overlay::mix;
 pub use recover::recover_quorum;
 pub use registration::Claim;
-pub use targets::raise_replication;
+pub use targets::{is_marker, raise_replication};
 pub use writers::{explain_conflict, is_issued};
 
 /// Decides one request. The records go to the overlay; the reply is valid once they are applied.

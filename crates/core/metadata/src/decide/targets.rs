@@ -83,7 +83,8 @@ pub(super) fn waive(overlay: &mut Overlay, key: TopicPartition, factor: usize) {
     }
 }
 
-pub(super) fn is_marker(setting: &str) -> bool {
+/// Whether the controller keeps this entry among a topic's settings for its own use.
+pub fn is_marker(setting: &str) -> bool {
     matches!(setting, PENDING | WAIVED)
 }
 

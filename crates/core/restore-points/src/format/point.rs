@@ -79,16 +79,6 @@ impl PointTopic {
     pub fn is_excluded(&self) -> bool {
         self.partitions.is_empty()
     }
-
-    /// Whether a tier with these ends has a partition that the point lacks, or is ahead of the point and nowhere behind.
-    pub fn trails(&self, tiered_ends: &[Offset]) -> bool {
-        let ends = Vec::from_iter(self.partitions.iter().map(|entry| entry.bounds.end));
-        match tiered_ends.split_at_checked(ends.len()) {
-            Some((_, added)) if added.iter().any(|&end| end > Offset(0)) => true,
-            Some((known, _)) => known != ends && known.iter().zip(&ends).all(|(tiered, end)| tiered >= end),
-            None => false,
-        }
-    }
 }
 
 impl Point {
@@ -100,10 +90,9 @@ impl Point {
     }
 
     /// `None` if the topic is excluded from the backup.
-    pub fn topic_named(&self, name: &str) -> Option<&PointTopic> {
-        self.topics
-            .values()
-            .find(|topic| topic.name == name && !topic.is_excluded())
+    pub fn topic_named(&self, name: &str) -> Option<(TopicId, &PointTopic)> {
+        let mut topics = self.topics.iter().map(|(&id, topic)| (id, topic));
+        topics.find(|(_, topic)| topic.name == name && !topic.is_excluded())
     }
 
     pub fn entries(&self) -> impl Iterator<Item = (TopicPartition, &Entry)> {
@@ -340,18 +329,5 @@ mod tests {
             wanted.map(|wanted| wanted.choose(&[name, older])),
             [Some(1), Some(0), Some(0)]
         );
-    }
-
-    #[test]
-    fn a_point_trails_a_tier_that_has_more_partitions_or_only_more_records() {
-        let mut entry = Entry::default();
-        entry.bounds.end = Offset(10);
-        let topic = PointTopic {
-            name: "orders".to_owned(),
-            partitions: vec![entry; 2],
-        };
-        let trails = |ends: &[i64]| topic.trails(&Vec::from_iter(ends.iter().copied().map(Offset)));
-        assert!(trails(&[10, 11]) && trails(&[0, 0, 1]));
-        assert!(!trails(&[10, 10]) && !trails(&[9, 20]) && !trails(&[9, 10, 0]) && !trails(&[20]));
     }
 }

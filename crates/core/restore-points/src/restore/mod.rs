@@ -20,6 +20,7 @@ pub mod lineage;
 pub mod log;
 pub mod phases;
 pub mod selection;
+pub mod sources;
 pub mod takeover;
 #[cfg(test)]
 mod tests;

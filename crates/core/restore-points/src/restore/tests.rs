@@ -13,15 +13,17 @@ use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{self as schema, MetadataRecord, ResourceType};
 use klamm_mirroring::omission::{Kind, Weight};
 use klamm_record::{Batch, BatchBuilder, BatchOptions};
-use klamm_tiering::{Address, Footer, ObjectBuilder, ObjectEntry, ProducerState, Root};
-use klamm_types::{ClusterId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, TopicId, Uuid};
+use klamm_tiering::{Address, Footer, Manifest, ObjectBuilder, ObjectEntry, ProducerState, Root, TopicDescription};
+use klamm_types::{
+    ClusterId, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId, TopicPartition, Uuid,
+};
 
 use super::copy::{Copying, OnLoss, Step};
 use super::groups::{Groups, Replay};
 use super::items::Items;
 use super::lineage::{NoChoice, choose};
 use super::log::{Break, SourceLog, batches_of, with_skip};
-use super::topics::of_point;
+use super::topics::{of_manifest, of_point};
 use crate::{Bounds, Chain, Entry, Index, Point, PointName, PointTopic};
 
 const ORDERS: TopicId = TopicId(Uuid([1; 16]));
@@ -392,4 +394,21 @@ fn a_restored_topic_keeps_its_retention_under_other_defaults() {
         Vec::from_iter(shape.omitted.iter().map(|item| (item.weight, item.kind))),
         [(Weight::Missing, Kind::Tier)]
     );
+}
+
+#[test]
+fn a_topic_from_the_tier_drops_the_controllers_own_entries() {
+    let settings = [("klamm.replication.pending", "3"), ("segment.ms", "60000")];
+    let topic = TopicDescription {
+        name: "orders".to_owned(),
+        partition_count: 1,
+        settings: settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+    };
+    let partition = TopicPartition {
+        topic: TopicId::from_u128(1),
+        partition: PartitionId(0),
+    };
+    let shape = of_manifest(&Manifest::empty(partition, topic, Offset(0))).restored(&Image::new());
+    assert_eq!(shape.omitted, []);
+    assert_eq!(shape.settings["segment.ms"], "60000");
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use klamm_metadata::Image;
 use klamm_metadata::config::{ConfigSource, SCHEMAS_TOPIC, check_topic_setting, is_internal_topic};
+use klamm_metadata::decide::is_marker;
 use klamm_metadata::mirror::COPIED_SETTINGS;
 use klamm_mirroring::omission::{Kind, Omission};
 use klamm_mirroring::settings::{self, SourceSetting};
@@ -101,6 +102,7 @@ pub fn of_manifest(manifest: &Manifest) -> SourceTopic {
     let own = topic
         .settings
         .iter()
+        .filter(|(name, _)| !is_marker(name))
         .map(|(name, value)| (name.as_str(), value.as_str()));
     let settings = own.chain(assumed).map(|(name, value)| SourceSetting {
         name: name.to_owned(),

@@ -3,16 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures_util::{StreamExt, TryStreamExt, future, stream};
 use klamm_metadata::Image;
 use klamm_metadata::mirror::Link;
+use klamm_mirroring::omission::Omission;
 use klamm_tiering::survey::{Extent, Objects, StoreError, found, list, manifest};
 use klamm_tiering::{Address, KeyName, Manifest, PartitionPrefix, TopicDescription, keys};
 use klamm_types::{Offset, PartitionId, TopicId, TopicPartition, Uuid, validate_topic_name};
 
-use super::Copies;
-use super::logs::tiered_end;
+use super::logs::{self, Located};
+use super::{CONCURRENCY, Copies};
 use crate::Point;
+use crate::restore::sources::{Extents, absent_partition};
 use crate::restore::topics::{self, SourceTopic};
+
+/// The folder of a partition with a higher number is ignored, and so is a higher count in a manifest.
+const PARTITIONS_MAX: i32 = u16::MAX as i32 + 1;
 
 /// The state of the source that a link copies.
 #[derive(Clone, Debug)]
@@ -92,25 +98,29 @@ pub async fn tiered_topics(store: &dyn Objects, lineage: &[Uuid]) -> Result<Vec<
     Ok(by_name.values().map(topics::of_manifest).collect())
 }
 
-/// The end of the newest object in each partition.
-pub async fn tiered_ends(
+/// The offsets that a copy of the topic's tiered records gets. A partition whose list of objects is lost counts as empty.
+pub async fn tier_extents(store: &dyn Objects, lineage: &[Uuid], topic: &SourceTopic) -> Result<Extents, StoreError> {
+    let view = &View::Manifests(lineage.to_vec());
+    let bounds = |key| async move { Ok(found(logs::tier_bounds(store, view, key).await)?.unwrap_or_default()) };
+    let partitions = stream::iter(topic.partitions()).map(bounds).buffered(CONCURRENCY);
+    Ok(Extents {
+        topic: topic.listed.id,
+        partitions: partitions.try_collect().await?,
+    })
+}
+
+/// The omissions of the topic's partitions that have no object in the bucket.
+pub async fn absent_partitions(
     store: &dyn Objects,
-    lineage: &[Uuid],
+    view: &View,
     topic: &SourceTopic,
-) -> Result<Vec<Offset>, StoreError> {
-    let mut ends = Vec::new();
-    for partition in (0..).map(PartitionId).take(topic.listed.partitions) {
-        let partition = TopicPartition {
-            topic: topic.listed.id,
-            partition,
-        };
-        let mut end = Offset(0);
-        for &generation in lineage {
-            end = end.max(tiered_end(store, PartitionPrefix { generation, partition }).await?);
-        }
-        ends.push(end);
-    }
-    Ok(ends)
+) -> Result<Vec<Omission>, StoreError> {
+    let absence = |key: TopicPartition| async move {
+        let is_absent = logs::locate(store, view, key).await? == Located::Nowhere;
+        Ok(is_absent.then(|| absent_partition(format!("{}-{}", topic.listed.name, key.partition))))
+    };
+    let absences = stream::iter(topic.partitions()).map(absence).buffered(CONCURRENCY);
+    absences.try_filter_map(future::ok).try_collect().await
 }
 
 /// A manifest of the topic, with the highest known partition count. `None` if the topic is deleted. If all manifests
@@ -149,7 +159,7 @@ async fn describe(store: &dyn Objects, lineage: &[Uuid], topic: TopicId) -> Resu
                     let Ok(mut intact) = found(manifest(store, &object.key).await)? else {
                         continue;
                     };
-                    intact.topic.partition_count = intact.topic.partition_count.max(partition_count);
+                    intact.topic.partition_count = intact.topic.partition_count.clamp(partition_count, PARTITIONS_MAX);
                     // A topic that can still be restored has a name that no client may use.
                     return Ok(validate_topic_name(&intact.topic.name).is_ok().then_some(intact));
                 }

@@ -174,7 +174,7 @@ pub async fn unowned(store: &dyn Objects, image: &Image) -> Result<Vec<String>, 
                 format!("{} before you release the hold", steps.join(" and "))
             } else {
                 let name = &topic.listed.name;
-                format!("`klamm backup restore {name} --as NAME --generation={generation}` brings them back")
+                format!("`klamm backup restore {name} --as NAME --generation={generation} --tiered` brings them back")
             };
             // An operator may delete the named folder, so that folder must contain no served partition.
             let folder = if is_tiered {

@@ -17,7 +17,7 @@ use klamm_types::{Offset, ProducerId, TopicPartition};
 use super::catalog::View;
 use super::{Copies, Depth};
 use crate::restore::log::{SourceLog, batches_of};
-use crate::{Entry, keys};
+use crate::{Bounds, Entry, keys};
 
 /// The size of a download, unless a single block is larger.
 const CHUNK_BYTES: u64 = 8 << 20;
@@ -60,6 +60,13 @@ pub async fn locate(store: &dyn Objects, view: &View, partition: TopicPartition)
         }
     }
     Ok(Located::Nowhere)
+}
+
+/// The bounds that a copy of the partition's tiered records reaches. A copy does not advance to the end of an empty tier.
+pub async fn tier_bounds(store: &dyn Objects, view: &View, partition: TopicPartition) -> Result<Bounds, StoreError> {
+    let located = locate(store, view, partition).await?;
+    let bounds = log(store, &located, Offset(i64::MAX)).await?.bounds;
+    Ok(if bounds.is_empty() { Bounds::default() } else { bounds })
 }
 
 fn offsets_of(key: &str) -> Option<Range<Offset>> {

@@ -52,6 +52,8 @@ pub struct BucketChoice {
     pub as_of: Option<Timestamp>,
     /// The number of a restore point.
     pub point: Option<u64>,
+    /// A restore of one topic uses its tiered records instead of a restore point.
+    pub is_tiered: bool,
     /// A takeover needs no evidence that the other cluster is gone.
     pub is_forced: bool,
 }

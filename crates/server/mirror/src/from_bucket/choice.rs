@@ -9,7 +9,7 @@ use klamm_metadata_records::id_bytes;
 use klamm_mirroring::omission::Kind;
 use klamm_restore_points::restore::lineage::Lineage;
 use klamm_restore_points::restore::takeover::{Doubt, Silence, check_gone};
-use klamm_restore_points::survey::catalog::{tiered_ends, tiered_topics};
+use klamm_restore_points::survey::catalog::tiered_topics;
 use klamm_restore_points::survey::clusters::{self, FoundPoint, Points, choose_point};
 use klamm_restore_points::survey::conflicts::Disputes;
 use klamm_restore_points::survey::{self, Copies};
@@ -18,6 +18,7 @@ use klamm_tiering::keys::probe_prefix;
 use klamm_tiering::survey::{StoreError, found};
 use klamm_types::{ErrorCode, Uuid};
 
+use super::caveats::is_own_cluster;
 use super::source::{BucketError, Source, generation_of};
 use crate::link::{Links, invalid};
 use crate::source::describe;
@@ -55,10 +56,14 @@ pub(crate) async fn find(links: &Links, mut link: Link, choice: BucketChoice) ->
         .map(Wanted::Round)
         .or(choice.as_of.map(Wanted::AsOf))
         .unwrap_or_default();
-    let mut point = match choose_point(store, generations, which, wanted)
-        .await
-        .map_err(unusable)?
-    {
+    let chosen = if choice.is_tiered {
+        None
+    } else {
+        choose_point(store, generations, which, wanted)
+            .await
+            .map_err(unusable)?
+    };
+    let mut point = match chosen {
         Some(chosen) => Some(load_point(links, store, chosen, wanted).await?),
         None if link.restores_cluster() || wanted != Wanted::Newest => {
             return Err(not_found(
@@ -67,15 +72,19 @@ pub(crate) async fn find(links: &Links, mut link: Link, choice: BucketChoice) ->
         }
         None => None,
     };
+    let mut generation = lineage.newest().generation;
     if let Some(name) = link.restored_topic() {
-        let may_use_tier = wanted == Wanted::Newest && choice.generation.is_some();
-        point = point_for_topic(links, store, &lineage, name, point, may_use_tier).await?;
+        point = point.filter(|point| point.topic_named(name).is_some() && !is_internal_topic(name));
+        match &point {
+            Some(point) => generation = point.generation,
+            None => check_tier(store, generations, name, choice).await?,
+        }
     }
     link.bootstrap_servers = source.url().to_string();
     // A dry run needs the age of the point too.
     link.created_at_ms = crate::fetcher::wall_clock().0;
     if let Some(bucket) = &mut link.bucket {
-        bucket.generation = id_bytes(&lineage.newest().generation.0);
+        bucket.generation = id_bytes(&generation.0);
         bucket.point = point
             .as_ref()
             .map(|point| point.name.key(point.generation))
@@ -86,36 +95,29 @@ pub(crate) async fn find(links: &Links, mut link: Link, choice: BucketChoice) ->
     Ok(link)
 }
 
-/// `None` chooses the tiered records, which may be all that is left of a topic that a quorum recovery has missed.
-async fn point_for_topic(
-    links: &Links,
+/// Checks a restore of one topic without a point. The tiered records may be all that is left of a topic that a quorum
+/// recovery has missed, so the name of a generation is enough to choose them.
+async fn check_tier(
     store: &BucketObjects,
-    lineage: &Lineage,
+    generations: &[Uuid],
     name: &str,
-    point: Option<Point>,
-    may_use_tier: bool,
-) -> Result<Option<Point>, RequestError> {
-    let backed_up = point.as_ref().and_then(|point| point.topic_named(name));
-    let backed_up = backed_up.filter(|_| !is_internal_topic(name));
-    let current = links.port.image().generation().map(|own| own.id);
-    let has_ended = is_own_cluster(links, lineage) && current != Some(lineage.newest().generation);
-    if may_use_tier && (backed_up.is_none() || has_ended) {
-        let generations = &lineage.generations();
+    choice: BucketChoice,
+) -> Result<(), RequestError> {
+    let names_point = choice.point.is_some() || choice.as_of.is_some();
+    if choice.is_tiered || (choice.generation.is_some() && !names_point) {
         let tiered = tiered_topics(store, generations).await.map_err(unusable)?;
-        if let Some(tiered) = tiered.iter().find(|topic| topic.listed.name == name) {
-            let Some(backed_up) = backed_up else { return Ok(None) };
-            if backed_up.trails(&tiered_ends(store, generations, tiered).await.map_err(unusable)?) {
-                return Ok(None);
-            }
+        if tiered.iter().any(|topic| topic.listed.name == name) {
+            return Ok(());
         }
     }
-    if backed_up.is_none() {
-        return Err(not_found(format!(
+    Err(not_found(if choice.is_tiered {
+        format!("The bucket has no tiered records of the topic '{name}'. Leave out --tiered to use a restore point.")
+    } else {
+        format!(
             "There is no restore point, or it has no records of the topic '{name}'. If the topic was deleted, choose an \
              earlier point with --as-of or --point; `klamm backup list` shows the points."
-        )));
-    }
-    Ok(point)
+        )
+    }))
 }
 
 /// A point that may belong to an abandoned history is used only if the operator has named exactly that point.
@@ -189,7 +191,7 @@ async fn find_cluster(
     // Later generations would hide the records that a quorum recovery has missed.
     if let Some(generation) = wanted.filter(|_| link.restored_topic().is_some()) {
         let lineage = source.lineage_until(generation).await?;
-        if is_own_cluster(links, &lineage) {
+        if is_own_cluster(&image, lineage.newest()) {
             return Ok(lineage);
         }
     }
@@ -201,11 +203,6 @@ async fn find_cluster(
         )));
     }
     Ok(lineage)
-}
-
-fn is_own_cluster(links: &Links, lineage: &Lineage) -> bool {
-    let (image, root) = (links.port.image(), lineage.newest());
-    image.cluster_id() == Some(root.cluster_id) && image.bucket_origin(root.generation).is_none()
 }
 
 async fn no_point(

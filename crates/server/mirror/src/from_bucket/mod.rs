@@ -3,6 +3,7 @@
 //! One broker runs a link's `task`, which creates the topics and seals them. Every leader runs a `fetcher`, with one
 //! `copier` for each of its partitions.
 
+mod caveats;
 mod choice;
 mod copier;
 mod fetcher;

@@ -5,8 +5,10 @@ use klamm_metadata_records::requests::{BucketStep, SealMirrorTopic, UpdateMirror
 use klamm_mirroring::omission::Omission;
 use klamm_restore_points::restore::items::Item;
 use klamm_restore_points::restore::phases::Step;
+use klamm_restore_points::survey::catalog::Catalog;
 
-use super::task::{Task, limit_of};
+use super::caveats;
+use super::task::Task;
 use crate::link::error::{Error, accepted};
 use crate::link::task::update;
 
@@ -29,7 +31,8 @@ impl Task {
                     }
                 }
                 Step::CreateTopics => {
-                    omitted.extend(catalog.point().is_none().then(|| limit_of(&catalog)));
+                    omitted = self.caveats(&catalog).await?;
+                    omitted.extend(self.absent_partitions(|_| true).await?);
                     self.follow_topics(&catalog, &mut omitted).await?;
                 }
                 Step::AwaitRecords(topics) => {
@@ -57,6 +60,15 @@ impl Task {
             self.findings.lock().omitted = self.restore.omissions();
         }
         Ok(())
+    }
+
+    /// The comparison reads the folders of all topics, so it is made only once.
+    async fn caveats(&mut self, catalog: &Catalog) -> Result<Vec<Omission>, Error> {
+        if self.caveats.is_none() {
+            let image = self.links.port.image();
+            self.caveats = Some(caveats::of(&self.source, &image, &self.link, catalog).await?);
+        }
+        Ok(self.caveats.clone().unwrap_or_default())
     }
 
     /// Returns the items that are refused.

@@ -123,13 +123,17 @@ impl Source {
         Lineage::until(generation, &roots).ok_or_else(|| BucketError::NoSuchGeneration(self.url.clone()))
     }
 
-    /// The generations of the link's source, newest first. A restore of one topic stays with its chosen generation.
+    /// A restore of one topic stays with its chosen generation.
+    pub async fn lineage_of(&self, link: &Link) -> Result<Lineage, BucketError> {
+        match generation_of(link) {
+            Some(generation) if link.restored_topic().is_some() => self.lineage_until(generation).await,
+            generation => self.lineage(&[], generation).await,
+        }
+    }
+
+    /// The generations of the link's source, newest first.
     pub async fn generations(&self, link: &Link) -> Result<Vec<Uuid>, BucketError> {
-        let lineage = match generation_of(link) {
-            Some(generation) if link.restored_topic().is_some() => self.lineage_until(generation).await?,
-            generation => self.lineage(&[], generation).await?,
-        };
-        Ok(lineage.generations())
+        Ok(self.lineage_of(link).await?.generations())
     }
 
     /// All callers share one download.

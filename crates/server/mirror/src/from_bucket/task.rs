@@ -15,9 +15,9 @@ use klamm_mirroring::promotion::{self, Candidates};
 use klamm_restore_points::Bounds;
 use klamm_restore_points::restore::groups::Groups;
 use klamm_restore_points::restore::phases::Restore;
-use klamm_restore_points::survey::catalog::Catalog;
+use klamm_restore_points::survey::catalog::{Catalog, absent_partitions};
 use klamm_restore_points::survey::{clusters, logs};
-use klamm_types::{Offset, TopicId};
+use klamm_types::TopicId;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
@@ -59,6 +59,8 @@ pub(super) struct Task {
     /// The groups in the restore point with this key.
     pub groups: Option<(String, Arc<Groups>)>,
     pub restore: Restore,
+    /// The warnings of a restore of one topic, once they are known.
+    pub caveats: Option<Vec<Omission>>,
     /// The promoted topics whose group offsets are past the seal.
     pub settled: BTreeSet<TopicId>,
 }
@@ -89,6 +91,7 @@ pub(crate) async fn run(links: Arc<Links>, link: Arc<Link>, findings: Arc<Mutex<
         lost: BTreeMap::new(),
         groups: None,
         restore: Restore::default(),
+        caveats: None,
         settled: BTreeSet::new(),
     };
     loop {
@@ -216,7 +219,9 @@ impl Task {
             if topics.iter().any(|topic| !self.promoting.contains(&topic.id)) || !self.has_copied(&topics).await? {
                 continue;
             }
-            let omitted = [self.omitted.clone(), self.commit_groups(&topics).await?].concat();
+            let ids = BTreeSet::from_iter(topics.iter().filter_map(|topic| topic.source_topic_id));
+            let absent = self.absent_partitions(|id| ids.contains(&id)).await?;
+            let omitted = [self.omitted.clone(), absent, self.commit_groups(&topics).await?].concat();
             let names = Vec::from_iter(topics.iter().map(|topic| topic.name.to_string()));
             let refusal = promotion::refusal(&self.link, &names, &omitted);
             self.findings.lock().omitted = omitted;
@@ -275,23 +280,29 @@ impl Task {
         let catalog = self.catalog.as_ref().ok_or(Error::NotReady)?;
         let theirs = topic.source_topic_id.and_then(|id| catalog.topic(id));
         let theirs = theirs.filter(|theirs| theirs.has_records || self.link.restores());
+        let theirs = theirs.ok_or_else(|| Error::OtherTopic(topic.name.to_string()))?;
         let mut bounds = Vec::new();
-        for key in theirs
-            .ok_or_else(|| Error::OtherTopic(topic.name.to_string()))?
-            .partitions()
-        {
+        for key in theirs.partitions() {
             bounds.push(match catalog.point() {
                 Some(point) => point.entry(key).map(|entry| entry.bounds).unwrap_or_default(),
-                None => {
-                    let store = &self.source.open().await?;
-                    let located = logs::locate(store, &catalog.view, key).await?;
-                    let bounds = logs::log(store, &located, Offset(i64::MAX)).await?.bounds;
-                    // A copy does not advance to the end of an empty tier.
-                    if bounds.is_empty() { Bounds::default() } else { bounds }
-                }
+                None => logs::tier_bounds(&self.source.open().await?, &catalog.view, key).await?,
             });
         }
         Ok(bounds)
+    }
+
+    /// The omissions of the partitions without any object, in the source topics with the chosen ids.
+    pub async fn absent_partitions(&self, is_chosen: impl Fn(TopicId) -> bool) -> Result<Vec<Omission>, Error> {
+        let Some(catalog) = self.catalog.as_ref().filter(|catalog| catalog.point().is_none()) else {
+            return Ok(Vec::new());
+        };
+        let (store, mut omitted) = (&self.source.open().await?, Vec::new());
+        for topic in &catalog.topics {
+            if is_chosen(topic.listed.id) {
+                omitted.extend(absent_partitions(store, &catalog.view, topic).await?);
+            }
+        }
+        Ok(omitted)
     }
 
     fn report(&self, outcome: &Result<(), Error>, promoted: BTreeSet<TopicId>) {

@@ -193,7 +193,10 @@ impl Links {
             } => RequestError { code, message },
             error => RequestError {
                 code: ErrorCode::BrokerNotAvailable,
-                message: format!("Broker {broker} could not check the config file: {}", describe(&error)),
+                message: format!(
+                    "Broker {broker} could not check its access to the source: {}",
+                    describe(&error)
+                ),
             },
         })
     }

@@ -57,6 +57,11 @@ pub(super) fn check(
     if asked.point_number < 0 || (asked.point_number > 0 && (asked.as_of_ms != -1 || asked.source_kind == CLUSTER)) {
         return invalid("A restore point has a positive number, and is chosen either by number or by time.");
     }
+    if asked.tiered && (!is_one_topic || asked.point_number > 0 || asked.as_of_ms != -1) {
+        return invalid(
+            "Only a restore of one topic can choose the tiered records, and it cannot also choose a point.",
+        );
+    }
     match asked.source_kind {
         CLUSTER if !is_takeover && asked.generation.is_empty() && asked.as_of_ms == -1 => return Ok(None),
         ATTACH | RESTORE if (names_source || is_takeover) && asked.as_of_ms >= -1 => {}
@@ -81,6 +86,7 @@ pub(super) fn check(
         generation,
         as_of: (asked.as_of_ms >= 0).then_some(Timestamp(asked.as_of_ms)),
         point: (asked.point_number > 0).then_some(asked.point_number.unsigned_abs()),
+        is_tiered: asked.tiered,
         is_forced: asked.force,
     }))
 }
@@ -148,7 +154,7 @@ impl Call<'_> {
             let is_same = if is_chosen {
                 asked.point == bucket.point
             } else {
-                asked.generation == bucket.generation
+                asked.generation == bucket.generation && asked.point.is_empty() == bucket.point.is_empty()
             };
             is_same && asked.topic == bucket.topic && asked.new_name == bucket.new_name
         });

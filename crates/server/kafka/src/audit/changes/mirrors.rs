@@ -33,6 +33,7 @@ pub(super) fn manage_mirror(exchange: &Exchange) -> Changes {
         given("generation", asked.generation),
         (asked.as_of_ms >= 0).then(|| format!("as of {}", asked.as_of_ms)),
         (asked.point_number > 0).then(|| format!("point {}", asked.point_number)),
+        asked.tiered.then(|| "tiered records".to_owned()),
         given("topic", asked.restored_topic),
         given("as", asked.new_name),
         asked.force.then(|| "forced".to_owned()),

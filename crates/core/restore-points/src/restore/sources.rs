@@ -1,0 +1,114 @@
+//! The two sources from which one topic can be restored: a restore point, and the tiered records.
+//!
+//! A point is consistent, but the tier may have later records. Either source may therefore have records that the other
+//! lacks, so the operator chooses, and the restore names the records that the choice leaves out.
+
+use klamm_mirroring::omission::{Kind, Omission};
+use klamm_types::{Offset, TopicId, Uuid, counted};
+
+use crate::{Bounds, Point};
+
+/// The offsets that one source has of a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Extents {
+    pub topic: TopicId,
+    /// By partition number.
+    pub partitions: Vec<Bounds>,
+}
+
+impl Extents {
+    /// `None` if the point has no records of the topic.
+    pub fn of_point(point: &Point, name: &str) -> Option<Extents> {
+        let (topic, listed) = point.topic_named(name)?;
+        let partitions = listed.partitions.iter().map(|entry| entry.bounds).collect();
+        Some(Extents { topic, partitions })
+    }
+
+    /// Describes the records that lie beyond the ends of `used`.
+    fn beyond(&self, used: &Extents, name: &str) -> Option<String> {
+        if self.topic != used.topic {
+            return Some(format!("another topic that was also named {name}"));
+        }
+        let later = self.partitions.iter().enumerate().filter_map(|(number, ours)| {
+            let copied = used.partitions.get(number).map_or(Offset(0), |bounds| bounds.end);
+            let start = copied.max(ours.log_start);
+            (start < ours.end).then(|| format!("offsets {start} to {} of {name}-{number}", ours.end.0 - 1))
+        });
+        let later = Vec::from_iter(later);
+        let others = match later.len() {
+            0 | 1 => String::new(),
+            count => format!(", and later offsets of {}", counted(count - 1, "other partition")),
+        };
+        Some(format!("{}{others}", later.first()?))
+    }
+}
+
+/// Warns a restore from a point of the later records in the tier of `generation`.
+pub fn left_in_tier(name: &str, point: &Extents, tier: &Extents, generation: Uuid) -> Option<Omission> {
+    let reason = format!(
+        "the tiered records have {}, which this copy lacks; `--generation={generation} --tiered` restores the tiered \
+         records instead of the point",
+        tier.beyond(point, name)?
+    );
+    Some(Kind::Records.warn(name, reason))
+}
+
+/// Warns a restore from the tier of the later records in the point with this `round`.
+pub fn left_in_point(name: &str, tier: &Extents, point: &Extents, round: u64) -> Option<Omission> {
+    let reason = format!(
+        "restore point {round} has {}, which this copy lacks; `--point {round}` instead of `--tiered` restores that point",
+        point.beyond(tier, name)?
+    );
+    Some(Kind::Records.warn(name, reason))
+}
+
+pub fn inconsistent_copy(name: &str) -> Omission {
+    Kind::Topic.warn(
+        name,
+        "tiered records are not a consistent snapshot: each partition ends with its last upload, so the copy may lack \
+         later records and parts of committed transactions",
+    )
+}
+
+/// A leader stores a manifest even for an empty partition, so a partition without any object may have lost records.
+pub fn absent_partition(name: String) -> Omission {
+    Kind::Records.missing(
+        name,
+        "the bucket has no object of this partition, whose folder was deleted or never written, so its copy is empty",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn extents(topic: u128, ranges: &[(i64, i64)]) -> Extents {
+        let bounds = |&(start, end)| Bounds {
+            log_start: Offset(start),
+            end: Offset(end),
+            ..Bounds::default()
+        };
+        Extents {
+            topic: TopicId::from_u128(topic),
+            partitions: ranges.iter().map(bounds).collect(),
+        }
+    }
+
+    #[test]
+    fn each_source_names_its_records_beyond_the_other() {
+        let point = extents(1, &[(0, 1000), (0, 10)]);
+        let tier = extents(1, &[(0, 0), (0, 12), (4, 5)]);
+        let beyond = |one: &Extents, used: &Extents| one.beyond(used, "t").unwrap_or_default();
+        assert_eq!(beyond(&point, &tier), "offsets 0 to 999 of t-0");
+        assert_eq!(
+            beyond(&tier, &point),
+            "offsets 10 to 11 of t-1, and later offsets of 1 other partition"
+        );
+        assert_eq!(beyond(&point, &point), "");
+        assert_eq!(beyond(&extents(1, &[(0, 9), (20, 20), (0, 0)]), &point), "");
+        assert_eq!(
+            beyond(&extents(2, &[(0, 1)]), &point),
+            "another topic that was also named t"
+        );
+    }
+}

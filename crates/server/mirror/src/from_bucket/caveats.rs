@@ -1,0 +1,60 @@
+//! The warnings of a restore of one topic about the source that the operator has chosen.
+
+use klamm_metadata::Image;
+use klamm_metadata::mirror::Link;
+use klamm_mirroring::omission::{Kind, Omission};
+use klamm_restore_points::Wanted;
+use klamm_restore_points::restore::sources::{Extents, inconsistent_copy, left_in_point, left_in_tier};
+use klamm_restore_points::survey::catalog::{Catalog, tier_extents, tiered_topics};
+use klamm_restore_points::survey::clusters::{Points, choose_point};
+use klamm_restore_points::survey::{self, Copies};
+use klamm_tiering::Root;
+use klamm_tiering::survey::found;
+
+use super::source::{BucketError, Source};
+
+pub(super) fn is_own_cluster(image: &Image, root: &Root) -> bool {
+    image.cluster_id() == Some(root.cluster_id) && image.bucket_origin(root.generation).is_none()
+}
+
+/// Empty unless the link restores one topic.
+pub(super) async fn of(
+    source: &Source,
+    image: &Image,
+    link: &Link,
+    catalog: &Catalog,
+) -> Result<Vec<Omission>, BucketError> {
+    let Some((name, copied)) = link.restored_topic().zip(catalog.topics.first()) else {
+        return Ok(Vec::new());
+    };
+    let (store, lineage) = (&source.open().await?, source.lineage_of(link).await?);
+    let (root, generations) = (lineage.newest(), &lineage.generations());
+    let mut warnings = Vec::new();
+    if !is_own_cluster(image, root) {
+        let name = format!("generation {}", root.generation);
+        warnings.push(Kind::Cluster.warn(name, "the generation belongs to another cluster"));
+    }
+    match catalog.point() {
+        // The running cluster still serves its tiered records.
+        Some(_) if image.generation().is_some_and(|own| own.id == root.generation) => {}
+        Some(point) => {
+            let tiered = tiered_topics(store, generations).await?;
+            let tiered = tiered.iter().find(|topic| topic.listed.name == name);
+            if let Some((tiered, used)) = tiered.zip(Extents::of_point(point, name)) {
+                let tier = tier_extents(store, generations, tiered).await?;
+                warnings.extend(left_in_tier(name, &used, &tier, root.generation));
+            }
+        }
+        None => {
+            warnings.push(inconsistent_copy(name));
+            if let Some(newest) = choose_point(store, generations, Points::Complete, Wanted::Newest).await?
+                && let Ok(point) = found(survey::point(store, &newest.key(), Copies::Either).await)?
+                && let Some(backed_up) = Extents::of_point(&point, name)
+            {
+                let used = tier_extents(store, generations, copied).await?;
+                warnings.extend(left_in_point(name, &used, &backed_up, newest.name.round));
+            }
+        }
+    }
+    Ok(warnings)
+}
