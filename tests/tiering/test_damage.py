@@ -284,7 +284,7 @@ def test_a_recovery_from_old_metadata_finds_the_tiered_records(start, bucket, tm
 def test_a_missed_partition_can_be_restored_after_it_has_begun_again(node, bucket, tmp_path):
     create(node, "orders", settings=ALSO_LOCAL)
     write(node, "orders", range(10))
-    back_up(node)
+    time = back_up(node)
     save_metadata(node, tmp_path / "metadata")
     node.run("topic alter orders --partitions 2")
     write(node, "orders", range(3000), partition=1)
@@ -298,12 +298,39 @@ def test_a_missed_partition_can_be_restored_after_it_has_begun_again(node, bucke
     write(node, "orders", range(5000, 5010), partition=1)
     wait_until_uploaded(node, "orders", 1)
     back_up(node)
+    assert generation in node.run(f"backup restore orders --as early --as-of @{time} --dry-run")
     shown = node.run(f"backup restore orders --as point --generation={generation}")
     assert "offsets 0 to 2999 of orders-1" in shown and remedy in shown
     assert read(node, "point") == list(range(10))
     shown = node.run(f"backup restore orders --as found {remedy}")
     assert "not a consistent snapshot" in shown
     assert read(node, "found", partition=1) == list(range(3000))
-    for folder in bucket.glob(f"{generation}/*/1"):
-        shutil.rmtree(folder)
+    [folder] = bucket.glob(f"{generation}/*/1")
+    for path in [*folder.glob("*.manifest"), min(folder.glob("*.data"))]:
+        path.unlink()
+    assert "manifests are gone" in node.run(f"backup restore orders --as rest {remedy}")
+    shutil.rmtree(folder)
     assert "no object of this partition" in refusal(node, f"backup restore orders --as lost {remedy}")
+
+
+def source_ends(cluster, mirror):
+    topics = cluster.json(f"mirror status {mirror}")["topics"]
+    return [[partition["source_end_offset"] for partition in topic["partitions"]] for topic in topics]
+
+
+def test_a_restore_from_the_tier_keeps_the_records_that_the_source_deletes_meanwhile(start, bucket):
+    node = start(nodes=1, bucket_url=url(bucket), tier_delete_delay_ms=600_000)
+    create(node, "orders")
+    write(node, "orders", range(3000))
+    wait_until_uploaded(node, "orders")
+    restore = "backup restore orders --as copy --tiered"
+    first = node.spawn(node.klamm, f"--bootstrap={node.bootstrap}", *restore.split(), "--rate=1KiB")
+    until("the mirror exists", lambda: "restore-copy" in node.run("mirror list"))
+    until("the copy has begun", lambda: [3000] in source_ends(node, "restore-copy"))
+    first.close()
+    node.run("topic delete-records orders --before end --yes")
+    write(node, "orders", range(3000, 3100))
+    wait_until_uploaded(node, "orders")
+    node.run("mirror rate restore-copy unlimited")
+    node.run(restore)
+    assert read(node, "copy") == list(range(3000))

@@ -145,7 +145,7 @@ pub struct MirroredPartition {
     pub source_epochs: Vec<SourceEpoch>,
     /// When the partition last held all of the source's records. Leaders report the time only occasionally.
     pub caught_up_at: Option<Timestamp>,
-    /// The source's end offset in the latest report.
+    /// The source's end offset in the latest report. A restore from tiered records copies up to its first report's.
     pub source_end: Option<Offset>,
     /// Why copying has stopped for good.
     pub failure: Option<String>,
@@ -214,6 +214,12 @@ impl Link {
 
     pub fn restores_cluster(&self) -> bool {
         self.restores() && self.restored_topic().is_none()
+    }
+
+    /// Whether the link restores one topic from its tiered records.
+    pub fn restores_tier(&self) -> bool {
+        let bucket = self.bucket.as_ref();
+        bucket.is_some_and(|bucket| bucket.restores && bucket.point.is_empty())
     }
 
     /// Whether the link is a restore that finishes despite omissions of this kind.

@@ -63,7 +63,7 @@ impl OnLoss {
 }
 
 impl Copying {
-    /// Continues a local log that ends at `copied`. The offsets after the log's last object count as lost.
+    /// Continues a local log that ends at `copied`. The offsets that are in none of the log's objects count as lost.
     pub fn new(log: SourceLog, copied: Offset, on_loss: OnLoss) -> Copying {
         let start = copied.max(log.bounds.log_start);
         Copying {
@@ -87,10 +87,14 @@ impl Copying {
         let start = self.left.start;
         if start >= self.read_to {
             while self.objects.pop_front_if(|object| object.end <= start).is_some() {}
-            if let Some(object) = self.objects.front() {
+            let next = self.objects.front();
+            if let Some(object) = next.filter(|object| object.base <= start) {
                 return Some(Step::Read(object.clone(), self.left.clone()));
             }
-            self.salvaged(Vec::new());
+            let hole_end = next.map_or(self.left.end, |object| object.base.min(self.left.end));
+            self.read(Vec::new(), hole_end);
+            self.has_holes = true;
+            "they have expired, or the bucket has lost them".clone_into(&mut self.problem);
         }
         // Abort markers may have taken some offsets of the batches after a hole.
         let is_overlaid = |batch: &mut Batch| {

@@ -43,11 +43,16 @@ impl Extents {
     }
 }
 
-/// Warns a restore from a point of the later records in the tier of `generation`.
-pub fn left_in_tier(name: &str, point: &Extents, tier: &Extents, generation: Uuid) -> Option<Omission> {
+/// Warns a restore from a point of the later records in the tier of `generation`, where the topic is named `tier_name`.
+pub fn left_in_tier(
+    name: &str,
+    point: &Extents,
+    (tier_name, tier): (&str, &Extents),
+    generation: Uuid,
+) -> Option<Omission> {
     let reason = format!(
-        "the tiered records have {}, which this copy lacks; `--generation={generation} --tiered` restores the tiered \
-         records instead of the point",
+        "the tiered records have {}, which this copy lacks; `klamm backup restore {tier_name} --as NAME \
+         --generation={generation} --tiered` restores the tiered records",
         tier.beyond(point, name)?
     );
     Some(Kind::Records.warn(name, reason))
@@ -76,6 +81,15 @@ pub fn absent_partition(name: String) -> Omission {
         name,
         "the bucket has no object of this partition, whose folder was deleted or never written, so its copy is empty",
     )
+}
+
+/// Only a manifest shows whether the records below a partition's oldest object have expired.
+pub fn unknown_start(name: String, oldest: Offset) -> Option<Omission> {
+    let reason = format!(
+        "the partition's manifests are gone, so the copy begins with the oldest object, at offset {oldest}; the earlier \
+         records have expired or are lost"
+    );
+    (oldest > Offset(0)).then(|| Kind::Records.warn(name, reason))
 }
 
 #[cfg(test)]

@@ -199,6 +199,28 @@ fn a_hole_needs_consent_and_ends_every_open_transaction() {
 }
 
 #[test]
+fn a_restore_from_a_moving_tier_keeps_its_span_and_reports_the_expired_offsets() {
+    let first = log([2, 10, 10], &[0, 6, 10], &[]).unwrap();
+    assert_eq!(first.span(None, Offset(0)), Offset(2)..Offset(10));
+    let first_step = |mut log: SourceLog, copied| {
+        log.pin(log.span(Some(Offset(10)), Offset(copied)));
+        assert_eq!((log.bounds.log_start, log.bounds.end), (Offset(0), Offset(10)));
+        match Copying::new(log, Offset(copied), OnLoss::Stop).step() {
+            Some(Step::Read(_, offsets)) => format!("read {}..{}", offsets.start, offsets.end),
+            Some(Step::Stop(problem)) => problem.split(':').next().unwrap().to_owned(),
+            step => format!("{step:?}"),
+        }
+    };
+    let later = log([8, 20, 20], &[8, 20], &[]).unwrap();
+    assert_eq!(first_step(later.clone(), 6), "offsets 6 to 7 are lost");
+    assert_eq!(first_step(later.clone(), 8), "read 8..10");
+    assert_eq!(first_step(later, 10), "None");
+    assert_eq!(first_step(SourceLog::default(), 6), "offsets 6 to 9 are lost");
+    let beyond = log([12, 20, 20], &[12, 20], &[]).unwrap();
+    assert_eq!(first_step(beyond, 0), "offsets 0 to 9 are lost");
+}
+
+#[test]
 fn a_repeated_skip_counts_once() {
     let skip = |known, start, end| with_skip(known, Offset(start), Offset(end));
     let parts = |skip: Skip| (skip.start_offset, skip.end_offset, skip.offsets);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use futures_util::{StreamExt, TryStreamExt, future, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use klamm_metadata::Image;
 use klamm_metadata::mirror::Link;
 use klamm_mirroring::omission::Omission;
@@ -14,7 +14,7 @@ use klamm_types::{Offset, PartitionId, TopicId, TopicPartition, Uuid, validate_t
 use super::logs::{self, Located};
 use super::{CONCURRENCY, Copies};
 use crate::Point;
-use crate::restore::sources::{Extents, absent_partition};
+use crate::restore::sources::{Extents, absent_partition, unknown_start};
 use crate::restore::topics::{self, SourceTopic};
 
 /// The folder of a partition with a higher number is ignored, and so is a higher count in a manifest.
@@ -76,6 +76,34 @@ impl Catalog {
     pub fn topic(&self, id: TopicId) -> Option<&SourceTopic> {
         self.topics.iter().find(|topic| topic.listed.id == id)
     }
+
+    /// The omissions of these topics' partitions that have no manifest. A restore point needs none.
+    pub async fn tier_damage(&self, store: &dyn Objects, topics: &[&SourceTopic]) -> Result<Vec<Omission>, StoreError> {
+        let mut omitted = Vec::new();
+        for topic in topics.iter().filter(|_| self.point().is_none()) {
+            let looks = stream::iter(topic.partitions()).map(|key| self.damage_in(store, topic, key));
+            let damage: Vec<_> = looks.buffered(CONCURRENCY).try_collect().await?;
+            omitted.extend(damage.into_iter().flatten());
+        }
+        Ok(omitted)
+    }
+
+    async fn damage_in(
+        &self,
+        store: &dyn Objects,
+        topic: &SourceTopic,
+        key: TopicPartition,
+    ) -> Result<Option<Omission>, StoreError> {
+        let name = format!("{}-{}", topic.listed.name, key.partition);
+        Ok(match logs::locate(store, &self.view, key).await? {
+            Located::Nowhere => Some(absent_partition(name)),
+            Located::Unlisted(..) => {
+                let bounds = found(logs::tier_bounds(store, &self.view, key).await)?;
+                unknown_start(name, bounds.unwrap_or_default().log_start)
+            }
+            _ => None,
+        })
+    }
 }
 
 pub async fn tiered_topics(store: &dyn Objects, lineage: &[Uuid]) -> Result<Vec<SourceTopic>, StoreError> {
@@ -109,18 +137,8 @@ pub async fn tier_extents(store: &dyn Objects, lineage: &[Uuid], topic: &SourceT
     })
 }
 
-/// The omissions of the topic's partitions that have no object in the bucket.
-pub async fn absent_partitions(
-    store: &dyn Objects,
-    view: &View,
-    topic: &SourceTopic,
-) -> Result<Vec<Omission>, StoreError> {
-    let absence = |key: TopicPartition| async move {
-        let is_absent = logs::locate(store, view, key).await? == Located::Nowhere;
-        Ok(is_absent.then(|| absent_partition(format!("{}-{}", topic.listed.name, key.partition))))
-    };
-    let absences = stream::iter(topic.partitions()).map(absence).buffered(CONCURRENCY);
-    absences.try_filter_map(future::ok).try_collect().await
+pub fn name_without_manifest(topic: TopicId) -> String {
+    format!("recovered-{topic}")
 }
 
 /// A manifest of the topic, with the highest known partition count. `None` if the topic is deleted. If all manifests
@@ -168,7 +186,7 @@ async fn describe(store: &dyn Objects, lineage: &[Uuid], topic: TopicId) -> Resu
         }
     }
     let description = TopicDescription {
-        name: format!("recovered-{topic}"),
+        name: name_without_manifest(topic),
         partition_count,
         settings: BTreeMap::new(),
     };

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use futures_util::future::BoxFuture;
 use klamm_metadata::mirror::{BucketOrigin, Link};
+use klamm_tiering::keys;
 use klamm_types::{Offset, Timestamp, TopicPartition, Uuid};
 
 use super::RequestError;
@@ -64,6 +65,15 @@ pub struct BucketSource {
     pub generation: String,
     pub cluster_id: String,
     pub point_time: Option<Timestamp>,
+}
+
+impl BucketSource {
+    /// The generation that operators see for a link. One topic may come from a point of an earlier generation.
+    pub fn generation_of(link: &Link) -> Option<Uuid> {
+        let bucket = link.bucket.as_ref()?;
+        let of_point = link.restored_topic().and_then(|_| keys::generation_of(&bucket.point));
+        of_point.or(Uuid::from_slice(&bucket.generation))
+    }
 }
 
 /// A cluster that may be declared gone.

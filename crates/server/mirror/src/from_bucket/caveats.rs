@@ -39,10 +39,11 @@ pub(super) async fn of(
         Some(_) if image.generation().is_some_and(|own| own.id == root.generation) => {}
         Some(point) => {
             let tiered = tiered_topics(store, generations).await?;
-            let tiered = tiered.iter().find(|topic| topic.listed.name == name);
+            let namesake = tiered.iter().find(|topic| topic.listed.name == name);
+            let tiered = namesake.or(tiered.iter().find(|topic| topic.listed.id == copied.listed.id));
             if let Some((tiered, used)) = tiered.zip(Extents::of_point(point, name)) {
                 let tier = tier_extents(store, generations, tiered).await?;
-                warnings.extend(left_in_tier(name, &used, &tier, root.generation));
+                warnings.extend(left_in_tier(name, &used, (&tiered.listed.name, &tier), root.generation));
             }
         }
         None => {

@@ -9,7 +9,7 @@ use klamm_metadata_records::id_bytes;
 use klamm_mirroring::omission::Kind;
 use klamm_restore_points::restore::lineage::Lineage;
 use klamm_restore_points::restore::takeover::{Doubt, Silence, check_gone};
-use klamm_restore_points::survey::catalog::tiered_topics;
+use klamm_restore_points::survey::catalog::{name_without_manifest, tiered_topics};
 use klamm_restore_points::survey::clusters::{self, FoundPoint, Points, choose_point};
 use klamm_restore_points::survey::conflicts::Disputes;
 use klamm_restore_points::survey::{self, Copies};
@@ -72,19 +72,17 @@ pub(crate) async fn find(links: &Links, mut link: Link, choice: BucketChoice) ->
         }
         None => None,
     };
-    let mut generation = lineage.newest().generation;
     if let Some(name) = link.restored_topic() {
         point = point.filter(|point| point.topic_named(name).is_some() && !is_internal_topic(name));
-        match &point {
-            Some(point) => generation = point.generation,
-            None => check_tier(store, generations, name, choice).await?,
+        if point.is_none() {
+            check_tier(store, generations, name, choice).await?;
         }
     }
     link.bootstrap_servers = source.url().to_string();
     // A dry run needs the age of the point too.
     link.created_at_ms = crate::fetcher::wall_clock().0;
     if let Some(bucket) = &mut link.bucket {
-        bucket.generation = id_bytes(&generation.0);
+        bucket.generation = id_bytes(&lineage.newest().generation.0);
         bucket.point = point
             .as_ref()
             .map(|point| point.name.key(point.generation))
@@ -108,6 +106,14 @@ async fn check_tier(
         let tiered = tiered_topics(store, generations).await.map_err(unusable)?;
         if tiered.iter().any(|topic| topic.listed.name == name) {
             return Ok(());
+        }
+        let mut listed = tiered.iter().map(|topic| &topic.listed);
+        if let Some(nameless) = listed.find(|topic| topic.name == name_without_manifest(topic.id)) {
+            return Err(not_found(format!(
+                "The bucket has no manifest of the topic '{name}'. A tiered topic that has lost all manifests is named \
+                 after its id, such as '{}', and can be restored by that name.",
+                nameless.name
+            )));
         }
     }
     Err(not_found(if choice.is_tiered {

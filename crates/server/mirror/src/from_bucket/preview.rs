@@ -14,18 +14,16 @@ use klamm_restore_points::restore::groups::Groups;
 use klamm_restore_points::restore::inherit::{inheritable, inherits, note_missing};
 use klamm_restore_points::restore::items::Items;
 use klamm_restore_points::restore::selection::{select, shape};
-use klamm_restore_points::restore::sources::absent_partition;
 use klamm_restore_points::restore::topics::SourceTopic;
 use klamm_restore_points::survey::catalog::Catalog;
 use klamm_restore_points::survey::clusters::{Points, points};
-use klamm_restore_points::survey::logs::Located;
 use klamm_restore_points::survey::{self, CONCURRENCY, Copies, logs};
 use klamm_tiering::survey::{Objects, StoreError, found};
 use klamm_tiering::{ObjectEntry, PartitionPrefix};
 use klamm_types::{Offset, TopicPartition, counted};
 
 use super::choice::unusable;
-use super::source::{BucketError, Source, generation_of};
+use super::source::{BucketError, Source};
 use super::task::limit_of;
 use super::{caveats, groups};
 use crate::link::{Links, listed};
@@ -100,12 +98,13 @@ pub(crate) async fn preview(links: &Links, link: &Link) -> Result<MirrorPreview,
     }
     match catalog.image.as_ref().filter(|_| link.restores_cluster()) {
         Some(theirs) => add_items(&mut preview, &mut omitted, theirs, &image),
-        None if link.restores() && catalog.point().is_none() => {}
+        None if link.restores_tier() => {}
         None => omitted.push(limit_of(&catalog)),
     }
+    omitted.extend(catalog.tier_damage(store, &selected).await.map_err(unusable)?);
     omitted.extend(caveats::of(&source, &image, link, &catalog).await?);
     preview.bucket = Some(BucketSource {
-        generation: generation_of(link).unwrap_or_default().to_string(),
+        generation: BucketSource::generation_of(link).unwrap_or_default().to_string(),
         cluster_id: link.source_cluster_id.clone(),
         point_time: catalog.point().map(|point| point.name.time),
     });
@@ -196,12 +195,6 @@ impl Survey<'_> {
     async fn partition(&self, topic: &SourceTopic, key: TopicPartition) -> Result<Surveyed, StoreError> {
         let name = format!("{}-{}", topic.listed.name, key.partition);
         let located = logs::locate(self.store, &self.catalog.view, key).await?;
-        if located == Located::Nowhere && self.catalog.point().is_none() {
-            return Ok(Surveyed {
-                lost: Some(absent_partition(name)),
-                ..Surveyed::default()
-            });
-        }
         let mut log = match logs::log(self.store, &located, Offset(0)).await {
             Err(StoreError::Lost(problem)) => {
                 let entry = self.catalog.point().and_then(|point| point.entry(key));

@@ -32,7 +32,10 @@ impl Task {
                 }
                 Step::CreateTopics => {
                     omitted = self.caveats(&catalog).await?;
-                    omitted.extend(self.absent_partitions(|_| true).await?);
+                    if self.link.restores_tier() {
+                        let topics = Vec::from_iter(&catalog.topics);
+                        omitted.extend(catalog.tier_damage(&self.source.open().await?, &topics).await?);
+                    }
                     self.follow_topics(&catalog, &mut omitted).await?;
                 }
                 Step::AwaitRecords(topics) => {

@@ -15,9 +15,9 @@ use klamm_mirroring::promotion::{self, Candidates};
 use klamm_restore_points::Bounds;
 use klamm_restore_points::restore::groups::Groups;
 use klamm_restore_points::restore::phases::Restore;
-use klamm_restore_points::survey::catalog::{Catalog, absent_partitions};
+use klamm_restore_points::survey::catalog::Catalog;
 use klamm_restore_points::survey::{clusters, logs};
-use klamm_types::TopicId;
+use klamm_types::{Offset, PartitionId, TopicId};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
@@ -32,6 +32,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const SYNC_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A promotion keeps its restore point for so long. A source that is still running could otherwise outrun it.
 const PROMOTION_SYNC_PAUSE: Duration = Duration::from_secs(600);
+/// A look for damage costs one listing per partition.
+const WATCH_PAUSE: Duration = Duration::from_secs(60);
 const OBSERVE_PAUSE: Duration = Duration::from_millis(100);
 /// A pause is this multiple of the last step's duration, which limits the load on a large cluster or bucket.
 const PAUSE_FACTOR: u32 = 4;
@@ -49,6 +51,8 @@ pub(super) struct Task {
     pub catalog: Option<Arc<Catalog>>,
     /// The findings of the last sync.
     omitted: Vec<Omission>,
+    /// When the last look at the tiered partitions was made, unless it has found damage.
+    intact_at: Option<Instant>,
     /// The bounds that the local topics must reach in the catalog's view.
     targets: BTreeMap<TopicId, Vec<Bounds>>,
     pub absences: Absences,
@@ -85,6 +89,7 @@ pub(crate) async fn run(links: Arc<Links>, link: Arc<Link>, findings: Arc<Mutex<
         promoting: BTreeSet::new(),
         catalog: None,
         omitted: Vec::new(),
+        intact_at: None,
         targets: BTreeMap::new(),
         absences: Absences::default(),
         new_ids: BTreeMap::new(),
@@ -164,6 +169,7 @@ impl Task {
         } else {
             let mut omitted = vec![limit_of(&catalog)];
             self.follow_topics(&catalog, &mut omitted).await?;
+            omitted.extend(self.watch_partitions(&catalog).await?);
             self.findings.lock().omitted.clone_from(&omitted);
             self.omitted = omitted;
         }
@@ -219,9 +225,7 @@ impl Task {
             if topics.iter().any(|topic| !self.promoting.contains(&topic.id)) || !self.has_copied(&topics).await? {
                 continue;
             }
-            let ids = BTreeSet::from_iter(topics.iter().filter_map(|topic| topic.source_topic_id));
-            let absent = self.absent_partitions(|id| ids.contains(&id)).await?;
-            let omitted = [self.omitted.clone(), absent, self.commit_groups(&topics).await?].concat();
+            let omitted = [self.omitted.clone(), self.commit_groups(&topics).await?].concat();
             let names = Vec::from_iter(topics.iter().map(|topic| topic.name.to_string()));
             let refusal = promotion::refusal(&self.link, &names, &omitted);
             self.findings.lock().omitted = omitted;
@@ -252,7 +256,9 @@ impl Task {
     /// Whether the leaders have committed all records of the view, and have deleted those that the source had deleted.
     pub async fn has_copied(&mut self, topics: &[Arc<MirroredTopic>]) -> Result<bool, Error> {
         for topic in topics {
-            if !self.targets.contains_key(&topic.id) {
+            if self.link.restores_tier() {
+                self.targets.insert(topic.id, self.recorded_bounds(topic)?);
+            } else if !self.targets.contains_key(&topic.id) {
                 let bounds = self.bounds_of(topic).await?;
                 self.targets.insert(topic.id, bounds);
             }
@@ -291,17 +297,32 @@ impl Task {
         Ok(bounds)
     }
 
-    /// The omissions of the partitions without any object, in the source topics with the chosen ids.
-    pub async fn absent_partitions(&self, is_chosen: impl Fn(TopicId) -> bool) -> Result<Vec<Omission>, Error> {
-        let Some(catalog) = self.catalog.as_ref().filter(|catalog| catalog.point().is_none()) else {
-            return Ok(Vec::new());
+    /// The ends that the leaders have recorded. No log reaches an end that is not recorded yet.
+    fn recorded_bounds(&self, topic: &MirroredTopic) -> Result<Vec<Bounds>, Error> {
+        let image = self.links.port.image();
+        let count = image.topic(topic.id).ok_or(Error::NotReady)?.partitions.len();
+        let bounds = |number| Bounds {
+            end: topic.partition(number).source_end.unwrap_or(Offset(i64::MAX)),
+            ..Bounds::default()
         };
-        let (store, mut omitted) = (&self.source.open().await?, Vec::new());
-        for topic in &catalog.topics {
-            if is_chosen(topic.listed.id) {
-                omitted.extend(absent_partitions(store, &catalog.view, topic).await?);
-            }
+        Ok((0..).map(PartitionId).take(count).map(bounds).collect())
+    }
+
+    /// The damage in the tiered partitions that an attached bucket copies, or else in those that it is about to promote.
+    async fn watch_partitions(&mut self, catalog: &Catalog) -> Result<Vec<Omission>, Error> {
+        let is_recent = self.intact_at.is_some_and(|at| at.elapsed() < WATCH_PAUSE);
+        if catalog.point().is_some() || (is_recent && self.promoting.is_empty()) {
+            return Ok(Vec::new());
         }
+        let image = self.links.port.image();
+        let local = image.topics_of_mirror(&self.link.name).filter(|topic| {
+            topic.follows_source()
+                && !topic.excluded
+                && (self.promoting.is_empty() || self.promoting.contains(&topic.id))
+        });
+        let topics = Vec::from_iter(local.filter_map(|topic| catalog.topic(topic.source_topic_id?)));
+        let omitted = catalog.tier_damage(&self.source.open().await?, &topics).await?;
+        self.intact_at = (omitted.is_empty() && !topics.is_empty()).then(Instant::now);
         Ok(omitted)
     }
 

@@ -91,6 +91,28 @@ pub(super) fn check(
     }))
 }
 
+fn other_restore(link: &Link, bucket: &MirrorBucket) -> String {
+    if bucket.topic.is_empty() {
+        return format!(
+            "This cluster already has a restore from {} with another restore point or other topics. To begin again, use a \
+             new cluster, or delete the topics and run `klamm mirror delete {}`.",
+            link.bootstrap_servers, link.name
+        );
+    }
+    let source = if link.restores_tier() {
+        "--tiered".to_owned()
+    } else {
+        format!("--as-of @{}", bucket.point_time_ms)
+    };
+    format!(
+        "The topic '{}' is already a restore of '{}' with `--generation={} {source}`. Repeat those flags to finish that \
+         restore, or choose another name with --as.",
+        bucket.new_name,
+        bucket.topic,
+        Uuid::from_slice(&bucket.generation).unwrap_or_default()
+    )
+}
+
 impl Call<'_> {
     /// The bucket of a new link, as far as the request describes it.
     pub(super) fn new_bucket(&self) -> Option<MirrorBucket> {
@@ -146,7 +168,9 @@ impl Call<'_> {
                 self.checked_bucket_link(choice).await?.to_message(),
             )));
         };
-        let generation = choice.generation.or(Uuid::from_slice(&bucket.generation));
+        // For one topic, no generation means the current one.
+        let earlier = Uuid::from_slice(&bucket.generation).filter(|_| bucket.topic.is_empty());
+        let generation = choice.generation.or(earlier);
         let asked = self.checked_bucket_link(BucketChoice { generation, ..choice }).await?;
         // The source may have taken later restore points since the restore began.
         let has_same_point = asked.bucket.as_ref().is_some_and(|asked| {
@@ -166,12 +190,7 @@ impl Call<'_> {
             )
         };
         if !has_same_point || source(&asked) != source(link) {
-            let message = format!(
-                "This cluster already has a restore from {} with another restore point or other topics. To begin again, \
-                 use a new cluster, or delete the topics and run `klamm mirror delete {}`.",
-                link.bootstrap_servers, link.name
-            );
-            return Err(error(ErrorCode::DuplicateResource, message));
+            return Err(error(ErrorCode::DuplicateResource, other_restore(link, bucket)));
         }
         let kinds = self.accepted_kinds();
         let accepts_more = !link.closed && !kinds.iter().all(|kind| link.accepts(kind));

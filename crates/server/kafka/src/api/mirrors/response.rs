@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use klamm_broker::backend::{MirrorPartitionStatus, MirrorPreview, MirrorStatus, NotCopied};
+use klamm_broker::backend::{BucketSource, MirrorPartitionStatus, MirrorPreview, MirrorStatus, NotCopied};
 use klamm_metadata::Image;
 use klamm_metadata::mirror::{Link, MirroredPartition, MirroredTopic};
-use klamm_types::{Offset, PartitionId, TopicPartition, Uuid};
+use klamm_types::{Offset, PartitionId, TopicPartition};
 use klamm_wire::ManageMirrorResponse;
 use klamm_wire::manage_mirror_response::{
     AbortedData, MirrorData, NotCopiedData, PartitionData, PreviewTopicData, TopicData, WarningData,
@@ -17,12 +17,7 @@ const TEXT_CHARS_MAX: usize = 4096;
 pub(super) type BucketGenerations = BTreeMap<u64, String>;
 
 pub(super) fn generations(image: &Image) -> BucketGenerations {
-    let of = |link: &Link| {
-        Some((
-            link.id,
-            Uuid::from_slice(&link.bucket.as_ref()?.generation)?.to_string(),
-        ))
-    };
+    let of = |link: &Link| Some((link.id, BucketSource::generation_of(link)?.to_string()));
     image.mirror_links().filter_map(|link| of(link)).collect()
 }
 
