@@ -310,12 +310,18 @@ def test_a_missed_partition_can_be_restored_after_it_has_begun_again(node, bucke
         path.unlink()
     assert "manifests are gone" in node.run(f"backup restore orders --as rest {remedy}")
     shutil.rmtree(folder)
-    assert "no object of this partition" in refusal(node, f"backup restore orders --as lost {remedy}")
+    assert "no usable object" in refusal(node, f"backup restore orders --as lost {remedy}")
 
 
-def source_ends(cluster, mirror):
-    topics = cluster.json(f"mirror status {mirror}")["topics"]
-    return [[partition["source_end_offset"] for partition in topic["partitions"]] for topic in topics]
+def begin_slow_restore(cluster, line):
+    def source_ends():
+        topics = cluster.json("mirror status restore-copy")["topics"]
+        return [partition["source_end_offset"] for topic in topics for partition in topic["partitions"]]
+
+    command = cluster.spawn(cluster.klamm, f"--bootstrap={cluster.bootstrap}", *line.split(), "--rate=1KiB")
+    until("the mirror exists", lambda: "restore-copy" in cluster.run("mirror list"))
+    until("the copy has begun", lambda: any(source_ends()))
+    command.close()
 
 
 def test_a_restore_from_the_tier_keeps_the_records_that_the_source_deletes_meanwhile(start, bucket):
@@ -324,13 +330,25 @@ def test_a_restore_from_the_tier_keeps_the_records_that_the_source_deletes_meanw
     write(node, "orders", range(3000))
     wait_until_uploaded(node, "orders")
     restore = "backup restore orders --as copy --tiered"
-    first = node.spawn(node.klamm, f"--bootstrap={node.bootstrap}", *restore.split(), "--rate=1KiB")
-    until("the mirror exists", lambda: "restore-copy" in node.run("mirror list"))
-    until("the copy has begun", lambda: [3000] in source_ends(node, "restore-copy"))
-    first.close()
+    begin_slow_restore(node, restore)
     node.run("topic delete-records orders --before end --yes")
     write(node, "orders", range(3000, 3100))
     wait_until_uploaded(node, "orders")
     node.run("mirror rate restore-copy unlimited")
     node.run(restore)
     assert read(node, "copy") == list(range(3000))
+
+
+def test_a_restore_from_the_tier_reports_a_purged_source_and_can_be_finished(start, bucket):
+    node = start(nodes=1, bucket_url=url(bucket), tier_delete_delay_ms=0)
+    create(node, "orders")
+    write(node, "orders", range(3000))
+    wait_until_uploaded(node, "orders")
+    restore = "backup restore orders --as copy --tiered"
+    begin_slow_restore(node, restore)
+    node.run("topic delete orders --purge --yes")
+    until("the tier is purged", lambda: not tiered_objects(bucket))
+    node.run("mirror rate restore-copy unlimited")
+    until("the loss is reported", lambda: "are lost" in node.run("mirror status restore-copy"))
+    assert "--tiered" in refusal(node, "backup restore orders --as copy")
+    assert "to 2999 before they were copied" in node.run(f"{restore} --accept-omissions=records")

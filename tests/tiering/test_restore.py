@@ -329,7 +329,7 @@ def test_without_backups_the_tiered_records_are_attached(start, bucket, tmp_path
     until("the new records are copied", lambda: is_current(new, old, "orders"))
     destroy(old)
     shutil.rmtree(next(bucket.glob("*/*/1")))
-    assert "no object of this partition" in refusal(new, "mirror promote old")
+    assert "no usable object" in refusal(new, "mirror promote old")
     until("the status has the omission", lambda: "orders-1" in str(new.json("mirror status old")["not_copied"]))
     new.run("mirror promote old --accept-omissions")
     assert [topic["topic"] for topic in new.json("mirror status old")["topics"]] == ["orders"]

@@ -12,6 +12,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .build_server(false)
         .bytes(".")
         .btree_map(".klamm.requests.LatencyReport")
+        .boxed(".klamm.metadata.MirrorBucket.tier")
+        .boxed(".klamm.requests.AlterMirrorRequest.change.create")
         .boxed(".klamm.requests.ManagePlanReply.plan")
         // Written by hand, without the keys.
         .skip_debug([".klamm.metadata.UserScramCredential"])

@@ -69,6 +69,9 @@ pub const WARMUP_LEVEL: u32 = INTEGRITY_LEVEL;
 /// Every node's schema registry applies `klamm.schemas.strict.acls.enable`.
 pub const STRICT_SCHEMA_ACLS_LEVEL: u32 = INTEGRITY_LEVEL;
 
+/// From this level on, a restore from tiered records keeps the offsets that it copies in its link.
+pub const TIER_SNAPSHOT_LEVEL: u32 = INTEGRITY_LEVEL;
+
 /// A metadata level, and what it adds to the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {

@@ -123,16 +123,16 @@ pub fn left_behind(topic: &MirroredTopic) -> Option<Omission> {
 /// Warns of records that the source deleted before they were copied. The copy has everything that the source still has.
 pub fn skipped(image: &Image, topic: &MirroredTopic) -> Vec<Omission> {
     let count = image.topic(topic.id).map_or(0, |topic| topic.partitions.len());
-    let cause = match image.mirror_link(&topic.link) {
-        Some(link) if link.restores() => "bucket lost",
-        Some(link) if link.bucket.is_some() => "source deleted, or the bucket lost,",
-        _ => "source deleted",
+    let (cause, effect) = match image.mirror_link(&topic.link) {
+        Some(link) if link.restores() => ("bucket lost", "; the transactions that were open there are aborted"),
+        Some(link) if link.bucket.is_some() => ("source deleted, or the bucket lost,", ""),
+        _ => ("source deleted", ""),
     };
     let omission = |partition| {
         let skip = topic.partition(partition).skipped.as_ref()?;
         let name = format!("{}-{partition}", topic.name);
         let reason = format!(
-            "the {cause} offsets {} to {} before they were copied ({} skipped in all)",
+            "the {cause} offsets {} to {} before they were copied ({} skipped in all){effect}",
             skip.start_offset,
             skip.end_offset - 1,
             skip.offsets

@@ -28,7 +28,7 @@ pub use pattern::{PATTERN_BYTES_MAX, PatternError, TopicPattern};
 pub use rules::{COPIED_RULES_MAX, CopiedRules, room_for_copied_rules};
 pub use schema::{
     AbortedSourceTransaction, BucketOrigin, MirrorBucket, MirrorPhase as Phase, MirrorRuleOwner as RuleOwner,
-    MirrorSeal as Seal, MirrorSkip as Skip, SourceEpoch,
+    MirrorSeal as Seal, MirrorSkip as Skip, SourceEpoch, TierSnapshot, TierSpan,
 };
 pub use selection::{Selection, is_mirrorable, select};
 
@@ -145,7 +145,7 @@ pub struct MirroredPartition {
     pub source_epochs: Vec<SourceEpoch>,
     /// When the partition last held all of the source's records. Leaders report the time only occasionally.
     pub caught_up_at: Option<Timestamp>,
-    /// The source's end offset in the latest report. A restore from tiered records copies up to its first report's.
+    /// The source's end offset in the latest report.
     pub source_end: Option<Offset>,
     /// Why copying has stopped for good.
     pub failure: Option<String>,
@@ -220,6 +220,11 @@ impl Link {
     pub fn restores_tier(&self) -> bool {
         let bucket = self.bucket.as_ref();
         bucket.is_some_and(|bucket| bucket.restores && bucket.point.is_empty())
+    }
+
+    /// The offsets that a restore from tiered records copies. Below metadata level 11, the copy follows the tier instead.
+    pub fn tier_snapshot(&self) -> Option<&TierSnapshot> {
+        self.bucket.as_ref()?.tier.as_deref()
     }
 
     /// Whether the link is a restore that finishes despite omissions of this kind.

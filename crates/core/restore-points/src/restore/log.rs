@@ -1,9 +1,7 @@
 //! One partition as a bucket has it: which objects a copy inherits or appends, and whether it may continue.
 
-use std::ops::Range;
-
 use bytes::Bytes;
-use klamm_metadata::mirror::{MirroredPartition, SOURCE_EPOCHS_MAX, Skip, SourceEpoch};
+use klamm_metadata::mirror::{MirroredPartition, SOURCE_EPOCHS_MAX, Skip, SourceEpoch, TierSpan};
 use klamm_record::{Batch, split_fetched};
 use klamm_tiering::{Block, FormatError, Manifest, ObjectEntry};
 use klamm_types::{EpochStarts, LeaderEpoch, Offset};
@@ -129,18 +127,9 @@ impl SourceLog {
         self.tiered = self.tiered.saturating_sub(count);
     }
 
-    /// The offsets that a restore from this tier must copy. A running source moves both of its ends, so the restore keeps
-    /// the `recorded_end` that it has first seen. A copy that has begun never raises its log start.
-    pub fn span(&self, recorded_end: Option<Offset>, copied: Offset) -> Range<Offset> {
-        let end = recorded_end.unwrap_or(self.bounds.end);
-        let start = Some(self.bounds.log_start).filter(|&start| copied == Offset(0) && start < end);
-        start.unwrap_or_default()..end
-    }
-
     /// Replaces the bounds, although the objects may no longer cover the `span`.
-    pub fn pin(&mut self, span: Range<Offset>) {
-        self.bounds.log_start = span.start;
-        (self.bounds.stable_end, self.bounds.end) = (span.end, span.end);
+    pub fn pin(&mut self, span: TierSpan) {
+        self.bounds = Bounds::from(span);
     }
 
     /// Checks that the log continues a copy that ends at `copied`.

@@ -32,6 +32,18 @@ pub fn select<'a>(image: &Image, link: &Link, catalog: &'a Catalog) -> (Vec<&'a 
             let unmatched = Kind::Pattern.missing(pattern, "no topic of the restore point is selected");
             omitted.extend((!wanted.is_empty()).then_some(unmatched));
         }
+        let new_name = link
+            .restored_topic()
+            .and(link.bucket.as_ref())
+            .map(|bucket| &bucket.new_name);
+        if let Some(name) = new_name.filter(|name| wanted.is_empty() && image.mirrored_topic_by_name(name).is_none()) {
+            let reason = format!(
+                "the topic has disappeared from the bucket since the restore began; `klamm mirror delete {}` abandons the \
+                 restore",
+                link.name
+            );
+            omitted.push(Kind::Topic.missing(name, reason));
+        }
         let deleted = omitted
             .iter_mut()
             .filter(|item| item.kind == Kind::Topic && link.excluded.contains(&*item.name));

@@ -3,6 +3,7 @@
 //! A point is consistent, but the tier may have later records. Either source may therefore have records that the other
 //! lacks, so the operator chooses, and the restore names the records that the choice leaves out.
 
+use klamm_metadata::mirror::{TierSnapshot, TierSpan};
 use klamm_mirroring::omission::{Kind, Omission};
 use klamm_types::{Offset, TopicId, Uuid, counted};
 
@@ -16,7 +17,25 @@ pub struct Extents {
     pub partitions: Vec<Bounds>,
 }
 
+impl From<TierSpan> for Bounds {
+    fn from(span: TierSpan) -> Bounds {
+        Bounds {
+            log_start: Offset(span.start_offset),
+            stable_end: Offset(span.end_offset),
+            end: Offset(span.end_offset),
+            ..Bounds::default()
+        }
+    }
+}
+
 impl Extents {
+    pub fn of_tier(tier: &TierSnapshot) -> Extents {
+        Extents {
+            topic: TopicId::from_slice(&tier.topic_id).unwrap_or_default(),
+            partitions: tier.partitions.iter().map(|&span| span.into()).collect(),
+        }
+    }
+
     /// `None` if the point has no records of the topic.
     pub fn of_point(point: &Point, name: &str) -> Option<Extents> {
         let (topic, listed) = point.topic_named(name)?;
@@ -79,8 +98,16 @@ pub fn inconsistent_copy(name: &str) -> Omission {
 pub fn absent_partition(name: String) -> Omission {
     Kind::Records.missing(
         name,
-        "the bucket has no object of this partition, whose folder was deleted or never written, so its copy is empty",
+        "the bucket has no usable object of this partition, whose folder was deleted, damaged or never written",
     )
+}
+
+/// The partitions that a restore leaves empty, even if their objects come back.
+pub fn absent_partitions(name: &str, tier: &TierSnapshot) -> Vec<Omission> {
+    let absent = tier.partitions.iter().enumerate().filter(|(_, span)| span.absent);
+    absent
+        .map(|(number, _)| absent_partition(format!("{name}-{number}")))
+        .collect()
 }
 
 /// Only a manifest shows whether the records below a partition's oldest object have expired.

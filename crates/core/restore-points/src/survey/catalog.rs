@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use klamm_metadata::Image;
-use klamm_metadata::mirror::Link;
+use klamm_metadata::mirror::{Link, TierSnapshot, TierSpan};
+use klamm_metadata_records::id_bytes;
 use klamm_mirroring::omission::Omission;
 use klamm_tiering::survey::{Extent, Objects, StoreError, found, list, manifest};
 use klamm_tiering::{Address, KeyName, Manifest, PartitionPrefix, TopicDescription, keys};
@@ -14,7 +15,7 @@ use klamm_types::{Offset, PartitionId, TopicId, TopicPartition, Uuid, validate_t
 use super::logs::{self, Located};
 use super::{CONCURRENCY, Copies};
 use crate::Point;
-use crate::restore::sources::{Extents, absent_partition, unknown_start};
+use crate::restore::sources::{absent_partition, unknown_start};
 use crate::restore::topics::{self, SourceTopic};
 
 /// The folder of a partition with a higher number is ignored, and so is a higher count in a manifest.
@@ -58,10 +59,17 @@ impl Catalog {
             View::Manifests(lineage) => (None, tiered_topics(store, lineage).await?),
         };
         if let Some((name, bucket)) = link.restored_topic().zip(link.bucket.as_ref()) {
-            topics.retain(|topic| topic.listed.name == name);
-            topics
-                .iter_mut()
-                .for_each(|topic| topic.listed.name.clone_from(&bucket.new_name));
+            topics.retain(|topic| match &bucket.tier {
+                Some(tier) => tier.topic_id[..] == topic.listed.id.as_bytes()[..],
+                None => topic.listed.name == name,
+            });
+            for SourceTopic { listed, .. } in &mut topics {
+                listed.name.clone_from(&bucket.new_name);
+                listed.partitions = bucket
+                    .tier
+                    .as_ref()
+                    .map_or(listed.partitions, |tier| tier.partitions.len());
+            }
         }
         Ok(Catalog { view, image, topics })
     }
@@ -99,7 +107,7 @@ impl Catalog {
             Located::Nowhere => Some(absent_partition(name)),
             Located::Unlisted(..) => {
                 let bounds = found(logs::tier_bounds(store, &self.view, key).await)?;
-                unknown_start(name, bounds.unwrap_or_default().log_start)
+                unknown_start(name, bounds.ok().flatten().unwrap_or_default().log_start)
             }
             _ => None,
         })
@@ -126,13 +134,24 @@ pub async fn tiered_topics(store: &dyn Objects, lineage: &[Uuid]) -> Result<Vec<
     Ok(by_name.values().map(topics::of_manifest).collect())
 }
 
-/// The offsets that a copy of the topic's tiered records gets. A partition whose list of objects is lost counts as empty.
-pub async fn tier_extents(store: &dyn Objects, lineage: &[Uuid], topic: &SourceTopic) -> Result<Extents, StoreError> {
+/// The offsets that the tier has of a topic now.
+pub async fn tier_snapshot(
+    store: &dyn Objects,
+    lineage: &[Uuid],
+    topic: &SourceTopic,
+) -> Result<TierSnapshot, StoreError> {
     let view = &View::Manifests(lineage.to_vec());
-    let bounds = |key| async move { Ok(found(logs::tier_bounds(store, view, key).await)?.unwrap_or_default()) };
-    let partitions = stream::iter(topic.partitions()).map(bounds).buffered(CONCURRENCY);
-    Ok(Extents {
-        topic: topic.listed.id,
+    let span = |key| async move {
+        let bounds = found(logs::tier_bounds(store, view, key).await)?.ok().flatten();
+        Ok::<_, StoreError>(TierSpan {
+            start_offset: bounds.map_or(0, |bounds| bounds.log_start.0),
+            end_offset: bounds.map_or(0, |bounds| bounds.end.0),
+            absent: bounds.is_none(),
+        })
+    };
+    let partitions = stream::iter(topic.partitions()).map(span).buffered(CONCURRENCY);
+    Ok(TierSnapshot {
+        topic_id: id_bytes(topic.listed.id.as_bytes()),
         partitions: partitions.try_collect().await?,
     })
 }

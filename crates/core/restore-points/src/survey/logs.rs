@@ -62,11 +62,13 @@ pub async fn locate(store: &dyn Objects, view: &View, partition: TopicPartition)
     Ok(Located::Nowhere)
 }
 
-/// The bounds that a copy of the partition's tiered records reaches. A copy does not advance to the end of an empty tier.
-pub async fn tier_bounds(store: &dyn Objects, view: &View, partition: TopicPartition) -> Result<Bounds, StoreError> {
-    let located = locate(store, view, partition).await?;
+/// The bounds that a copy of the partition's tiered records reaches; `None` if the partition has no object. A copy does
+/// not advance to the end of an empty tier.
+pub async fn tier_bounds(store: &dyn Objects, view: &View, key: TopicPartition) -> Result<Option<Bounds>, StoreError> {
+    let located = locate(store, view, key).await?;
     let bounds = log(store, &located, Offset(i64::MAX)).await?.bounds;
-    Ok(if bounds.is_empty() { Bounds::default() } else { bounds })
+    let bounds = if bounds.is_empty() { Bounds::default() } else { bounds };
+    Ok((located != Located::Nowhere).then_some(bounds))
 }
 
 fn offsets_of(key: &str) -> Option<Range<Offset>> {

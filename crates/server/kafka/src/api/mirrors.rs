@@ -191,7 +191,7 @@ impl<'a> Call<'a> {
                     None => return self.describe(),
                 }
             }
-            Action::Create => Change::Create(self.checked_link().await?.to_message()),
+            Action::Create => Change::Create(Box::new(self.checked_link().await?.to_message())),
             Action::Alter => match self.asked.excluded_topics {
                 Some(pattern) => Change::Exclude(pattern.to_owned()),
                 None => Change::Alter(MirrorSettings {
@@ -244,7 +244,7 @@ impl<'a> Call<'a> {
     }
 
     async fn try_create(&self, link: &Link) -> Result<(), RequestError> {
-        let mut trial = self.request(Change::Create(link.to_message()));
+        let mut trial = self.request(Change::Create(Box::new(link.to_message())));
         trial.validate_only = true;
         self.submit(trial).await
     }

@@ -4,12 +4,14 @@ use klamm_broker::backend::{BucketChoice, BucketSource, RequestError, Takeover};
 use klamm_broker::tier::BucketObjects;
 use klamm_bucket::Url;
 use klamm_metadata::config::is_internal_topic;
-use klamm_metadata::mirror::{BucketOrigin, Link};
+use klamm_metadata::feature::TIER_SNAPSHOT_LEVEL;
+use klamm_metadata::mirror::{BucketOrigin, Link, TierSnapshot};
 use klamm_metadata_records::id_bytes;
 use klamm_mirroring::omission::Kind;
 use klamm_restore_points::restore::lineage::Lineage;
 use klamm_restore_points::restore::takeover::{Doubt, Silence, check_gone};
-use klamm_restore_points::survey::catalog::{name_without_manifest, tiered_topics};
+use klamm_restore_points::restore::topics::SourceTopic;
+use klamm_restore_points::survey::catalog::{name_without_manifest, tier_snapshot, tiered_topics};
 use klamm_restore_points::survey::clusters::{self, FoundPoint, Points, choose_point};
 use klamm_restore_points::survey::conflicts::Disputes;
 use klamm_restore_points::survey::{self, Copies};
@@ -72,10 +74,11 @@ pub(crate) async fn find(links: &Links, mut link: Link, choice: BucketChoice) ->
         }
         None => None,
     };
+    let mut tier = None;
     if let Some(name) = link.restored_topic() {
         point = point.filter(|point| point.topic_named(name).is_some() && !is_internal_topic(name));
         if point.is_none() {
-            check_tier(store, generations, name, choice).await?;
+            tier = snapshot(links, store, generations, name, choice).await?;
         }
     }
     link.bootstrap_servers = source.url().to_string();
@@ -87,43 +90,61 @@ pub(crate) async fn find(links: &Links, mut link: Link, choice: BucketChoice) ->
             .as_ref()
             .map(|point| point.name.key(point.generation))
             .unwrap_or_default();
+        bucket.tier = tier.map(Box::new);
         bucket.point_time_ms = point.as_ref().map_or(0, |point| point.name.time.0);
     }
     link.source_cluster_id = point.map_or_else(|| lineage.newest().cluster_id.to_string(), |point| point.cluster_id);
     Ok(link)
 }
 
-/// Checks a restore of one topic without a point. The tiered records may be all that is left of a topic that a quorum
+/// Prepares a restore of one topic without a point. The tiered records may be all that is left of a topic that a quorum
 /// recovery has missed, so the name of a generation is enough to choose them.
-async fn check_tier(
+async fn snapshot(
+    links: &Links,
     store: &BucketObjects,
     generations: &[Uuid],
     name: &str,
     choice: BucketChoice,
-) -> Result<(), RequestError> {
-    let names_point = choice.point.is_some() || choice.as_of.is_some();
-    if choice.is_tiered || (choice.generation.is_some() && !names_point) {
-        let tiered = tiered_topics(store, generations).await.map_err(unusable)?;
-        if tiered.iter().any(|topic| topic.listed.name == name) {
-            return Ok(());
-        }
-        let mut listed = tiered.iter().map(|topic| &topic.listed);
-        if let Some(nameless) = listed.find(|topic| topic.name == name_without_manifest(topic.id)) {
-            return Err(not_found(format!(
-                "The bucket has no manifest of the topic '{name}'. A tiered topic that has lost all manifests is named \
-                 after its id, such as '{}', and can be restored by that name.",
-                nameless.name
-            )));
-        }
+) -> Result<Option<TierSnapshot>, RequestError> {
+    let lack = links
+        .port
+        .image()
+        .lacks_level(TIER_SNAPSHOT_LEVEL, "restores with --tiered");
+    if let Some(message) = lack.clone().filter(|_| choice.is_tiered) {
+        let code = ErrorCode::UnsupportedVersion;
+        return Err(RequestError { code, message });
     }
-    Err(not_found(if choice.is_tiered {
-        format!("The bucket has no tiered records of the topic '{name}'. Leave out --tiered to use a restore point.")
+    let names_point = choice.point.is_some() || choice.as_of.is_some();
+    let tiered = if choice.is_tiered || (choice.generation.is_some() && !names_point) {
+        tiered_topics(store, generations).await.map_err(unusable)?
+    } else {
+        Vec::new()
+    };
+    match tiered.iter().find(|topic| topic.listed.name == name) {
+        Some(_) if lack.is_some() => Ok(None),
+        Some(topic) => Ok(Some(tier_snapshot(store, generations, topic).await.map_err(unusable)?)),
+        None => Err(no_topic(name, &tiered, choice.is_tiered)),
+    }
+}
+
+fn no_topic(name: &str, tiered: &[SourceTopic], is_tier_chosen: bool) -> RequestError {
+    let mut message = if is_tier_chosen {
+        format!("The bucket has no tiered records under the name '{name}'. Leave out --tiered to use a restore point.")
     } else {
         format!(
             "There is no restore point, or it has no records of the topic '{name}'. If the topic was deleted, choose an \
              earlier point with --as-of or --point; `klamm backup list` shows the points."
         )
-    }))
+    };
+    let mut listed = tiered.iter().map(|topic| &topic.listed);
+    if let Some(nameless) = listed.find(|topic| topic.name == name_without_manifest(topic.id)) {
+        message += &format!(
+            " Some tiered topic, which may or may not be '{name}', has lost its name with its manifests, and can be \
+             restored as '{}'.",
+            nameless.name
+        );
+    }
+    not_found(message)
 }
 
 /// A point that may belong to an abandoned history is used only if the operator has named exactly that point.

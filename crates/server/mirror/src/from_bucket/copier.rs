@@ -1,6 +1,5 @@
 //! Appends one partition's batches from a bucket. After any error the copier begins again at the local log end.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,8 +42,6 @@ struct Copier {
     done: Option<Located>,
     /// The local log end.
     end: Offset,
-    /// The offsets that a restore from tiered records copies, once the metadata have their end.
-    span: Option<Range<Offset>>,
     progress: PartitionProgress,
     /// When the current copy began, and the bytes and offsets since then.
     volume: (Instant, u64, u64),
@@ -76,7 +73,6 @@ pub(super) async fn run(shared: Arc<Shared>, id: CopierId, mut goal: watch::Rece
         id,
         done: None,
         end: Offset(0),
-        span: None,
         progress: PartitionProgress::default(),
         volume: (Instant::now(), 0, 0),
     };
@@ -149,21 +145,18 @@ impl Copier {
             let on_loss = OnLoss::of(&link, &topic);
             let loaded = found(logs::log(store, &located, self.end).await)?;
             drop(permit);
+            let spans = link.tier_snapshot().map(|tier| &tier.partitions);
+            let span = spans.and_then(|spans| spans.get(usize::try_from(source_key.partition.0).ok()?));
             let mut log = match (loaded, &located) {
                 (Err(_), Located::Entry(_, entry)) if on_loss == OnLoss::GiveUp => SourceLog {
                     bounds: entry.bounds,
                     ..SourceLog::default()
                 },
-                (Err(_), _) if on_loss == OnLoss::GiveUp && link.restores() && stored.source_end.is_some() => {
-                    SourceLog::default()
-                }
-                (_, Located::Nowhere) if on_loss == OnLoss::Stop && link.restores_tier() => {
-                    return Err(Stop::Lost("the bucket has no object of the partition".to_owned()));
-                }
+                (Err(_), _) if on_loss == OnLoss::GiveUp && span.is_some() => SourceLog::default(),
                 (loaded, _) => loaded.map_err(Stop::Lost)?,
             };
-            if link.restores_tier() {
-                log.pin(self.span(&log, stored).await?);
+            if let Some(&span) = span {
+                log.pin(span);
             }
             let is_ahead = log.bounds.end < self.end && logs::may_trail(store, &located, self.end).await?;
             if !bucket.pinned && !is_ahead && located != Located::Nowhere {
@@ -176,20 +169,6 @@ impl Copier {
         }
         self.note_caught_up(time, stored).await?;
         Ok(view)
-    }
-
-    /// The link's task seals the topic at the recorded end.
-    async fn span(&mut self, log: &SourceLog, stored: &MirroredPartition) -> Result<Range<Offset>, Stop> {
-        if let Some(span) = &self.span {
-            return Ok(span.clone());
-        }
-        let span = log.span(stored.source_end, self.end);
-        let report = MirrorPartitionReport {
-            source_end_offset: Some(span.end.0),
-            ..self.empty_report()
-        };
-        self.report(report).await?;
-        Ok(self.span.insert(span).clone())
     }
 
     /// Stores what the next check needs, before any batch of this log is appended.

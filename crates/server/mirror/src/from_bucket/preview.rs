@@ -101,7 +101,9 @@ pub(crate) async fn preview(links: &Links, link: &Link) -> Result<MirrorPreview,
         None if link.restores_tier() => {}
         None => omitted.push(limit_of(&catalog)),
     }
-    omitted.extend(catalog.tier_damage(store, &selected).await.map_err(unusable)?);
+    if !link.restores() {
+        omitted.extend(catalog.tier_damage(store, &selected).await.map_err(unusable)?);
+    }
     omitted.extend(caveats::of(&source, &image, link, &catalog).await?);
     preview.bucket = Some(BucketSource {
         generation: BucketSource::generation_of(link).unwrap_or_default().to_string(),

@@ -32,10 +32,6 @@ impl Task {
                 }
                 Step::CreateTopics => {
                     omitted = self.caveats(&catalog).await?;
-                    if self.link.restores_tier() {
-                        let topics = Vec::from_iter(&catalog.topics);
-                        omitted.extend(catalog.tier_damage(&self.source.open().await?, &topics).await?);
-                    }
                     self.follow_topics(&catalog, &mut omitted).await?;
                 }
                 Step::AwaitRecords(topics) => {
@@ -65,7 +61,7 @@ impl Task {
         Ok(())
     }
 
-    /// The comparison reads the folders of all topics, so it is made only once.
+    /// Finding the caveats reads the folders of all topics, so it happens only once.
     async fn caveats(&mut self, catalog: &Catalog) -> Result<Vec<Omission>, Error> {
         if self.caveats.is_none() {
             let image = self.links.port.image();

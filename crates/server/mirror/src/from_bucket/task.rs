@@ -17,7 +17,7 @@ use klamm_restore_points::restore::groups::Groups;
 use klamm_restore_points::restore::phases::Restore;
 use klamm_restore_points::survey::catalog::Catalog;
 use klamm_restore_points::survey::{clusters, logs};
-use klamm_types::{Offset, PartitionId, TopicId};
+use klamm_types::TopicId;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
@@ -63,7 +63,7 @@ pub(super) struct Task {
     /// The groups in the restore point with this key.
     pub groups: Option<(String, Arc<Groups>)>,
     pub restore: Restore,
-    /// The warnings of a restore of one topic, once they are known.
+    /// The omissions that follow from the source of a restore of one topic, once they are known.
     pub caveats: Option<Vec<Omission>>,
     /// The promoted topics whose group offsets are past the seal.
     pub settled: BTreeSet<TopicId>,
@@ -256,9 +256,7 @@ impl Task {
     /// Whether the leaders have committed all records of the view, and have deleted those that the source had deleted.
     pub async fn has_copied(&mut self, topics: &[Arc<MirroredTopic>]) -> Result<bool, Error> {
         for topic in topics {
-            if self.link.restores_tier() {
-                self.targets.insert(topic.id, self.recorded_bounds(topic)?);
-            } else if !self.targets.contains_key(&topic.id) {
+            if !self.targets.contains_key(&topic.id) {
                 let bounds = self.bounds_of(topic).await?;
                 self.targets.insert(topic.id, bounds);
             }
@@ -283,6 +281,9 @@ impl Task {
     }
 
     async fn bounds_of(&self, topic: &MirroredTopic) -> Result<Vec<Bounds>, Error> {
+        if let Some(tier) = self.link.tier_snapshot() {
+            return Ok(tier.partitions.iter().map(|&span| span.into()).collect());
+        }
         let catalog = self.catalog.as_ref().ok_or(Error::NotReady)?;
         let theirs = topic.source_topic_id.and_then(|id| catalog.topic(id));
         let theirs = theirs.filter(|theirs| theirs.has_records || self.link.restores());
@@ -291,21 +292,12 @@ impl Task {
         for key in theirs.partitions() {
             bounds.push(match catalog.point() {
                 Some(point) => point.entry(key).map(|entry| entry.bounds).unwrap_or_default(),
-                None => logs::tier_bounds(&self.source.open().await?, &catalog.view, key).await?,
+                None => logs::tier_bounds(&self.source.open().await?, &catalog.view, key)
+                    .await?
+                    .unwrap_or_default(),
             });
         }
         Ok(bounds)
-    }
-
-    /// The ends that the leaders have recorded. No log reaches an end that is not recorded yet.
-    fn recorded_bounds(&self, topic: &MirroredTopic) -> Result<Vec<Bounds>, Error> {
-        let image = self.links.port.image();
-        let count = image.topic(topic.id).ok_or(Error::NotReady)?.partitions.len();
-        let bounds = |number| Bounds {
-            end: topic.partition(number).source_end.unwrap_or(Offset(i64::MAX)),
-            ..Bounds::default()
-        };
-        Ok((0..).map(PartitionId).take(count).map(bounds).collect())
     }
 
     /// The damage in the tiered partitions that an attached bucket copies, or else in those that it is about to promote.

@@ -164,12 +164,12 @@ async fn nothing_is_copied_from_another_cluster_at_the_same_address() {
     let port = copy.cluster.node().mirror_port().unwrap();
     let link = AlterMirrorRequest {
         name: LINK.to_owned(),
-        change: Some(alter_mirror_request::Change::Create(MirrorLink {
+        change: Some(alter_mirror_request::Change::Create(Box::new(MirrorLink {
             id: 1,
             bootstrap_servers: source.cluster.bootstrap().to_owned(),
             source_cluster_id: "earlier".to_owned(),
             ..Default::default()
-        })),
+        }))),
         ..Default::default()
     };
     let topic = UpdateMirrorRequest {

@@ -132,7 +132,7 @@ fn begin_link(cluster: &mut Cluster, around: &mut Surroundings) -> Result<(), St
         bucket: Some(bucket),
         ..MirrorLink::default()
     };
-    if alter(cluster, Change::Create(link)) {
+    if alter(cluster, Change::Create(Box::new(link))) {
         around.say(cluster, if restores { "begins a restore" } else { "attaches" }, detail);
     }
     Ok(())

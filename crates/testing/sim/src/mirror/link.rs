@@ -64,12 +64,12 @@ impl Operator {
 }
 
 pub fn create_link() -> Request {
-    alter(Change::Create(MirrorLink {
+    alter(Change::Create(Box::new(MirrorLink {
         id: LINK_ID,
         bootstrap_servers: "source:9092".to_owned(),
         topic_pattern: TOPIC.to_owned(),
         ..MirrorLink::default()
-    }))
+    })))
 }
 
 /// The request with which the link's task creates the topic; `None` if no broker runs the task.

@@ -287,12 +287,12 @@ fn alter_quota(args: &mut Arguments<'_>) -> Request {
 /// Operates a link whose pattern matches a local topic. The link's source never answers.
 fn alter_mirror(args: &mut Arguments<'_>) -> Request {
     let changes = [
-        MirrorChange::Create(MirrorLink {
+        MirrorChange::Create(Box::new(MirrorLink {
             id: args.rng.number(),
             bootstrap_servers: "source:9092".to_owned(),
             topic_pattern: TOPIC.to_owned(),
             ..MirrorLink::default()
-        }),
+        })),
         MirrorChange::Alter(schema::MirrorSettings {
             rate: Some(args.any(&[0, 1, u64::MAX])),
             topic_pattern: Some(args.any(&[".*", "("]).to_owned()),

@@ -18,6 +18,7 @@ use super::{edit_link, invalid, outdated, require_level, result, topics_of};
 use crate::access::ScramMechanism;
 use crate::config::{SCHEMAS_TOPIC, is_internal_topic};
 use crate::decide::overlay::{Overlay, Refusal};
+use crate::decide::topics::PARTITIONS_PER_REQUEST_MAX;
 use crate::decide::{access, configs, quotas};
 use crate::feature::VERIFIED_BACKUPS_LEVEL;
 use crate::image::{Image, Resource};
@@ -39,6 +40,15 @@ pub(super) fn check_new_link(image: &Image, link: &MirrorLink) -> Result<(), Ref
         return Err(invalid("The restore point's key or the user's name is too long."));
     }
     check_kinds(&bucket.accepted_omissions)?;
+    if bucket
+        .tier
+        .as_ref()
+        .is_some_and(|tier| tier.partitions.len() > PARTITIONS_PER_REQUEST_MAX as usize)
+    {
+        return Err(invalid(format!(
+            "A restored topic can have at most {PARTITIONS_PER_REQUEST_MAX} partitions."
+        )));
+    }
     if link.copy_acls {
         return Err(invalid("An attached bucket brings no ACLs; only a restore does."));
     }

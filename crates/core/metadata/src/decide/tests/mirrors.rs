@@ -27,12 +27,12 @@ const OUTDATED: Result<(), ErrorCode> = Err(ErrorCode::InvalidUpdateVersion);
 const REFUSED: Result<(), ErrorCode> = Err(ErrorCode::PolicyViolation);
 
 fn link(id: u64, pattern: &str) -> Change {
-    Change::Create(MirrorLink {
+    Change::Create(Box::new(MirrorLink {
         id,
         bootstrap_servers: "source:9092".into(),
         topic_pattern: pattern.into(),
         ..MirrorLink::default()
-    })
+    }))
 }
 
 fn source(partitions: i32, setting: &str, value: &str) -> r::SourceTopic {
@@ -380,7 +380,7 @@ fn new_links_are_checked() {
     for (name, change, expected) in [
         ("old", link(2, ""), ErrorCode::DuplicateResource),
         ("a b", link(2, ""), ErrorCode::InvalidRequest),
-        ("new", Change::Create(MirrorLink::default()), ErrorCode::InvalidRequest),
+        ("new", Change::Create(Box::default()), ErrorCode::InvalidRequest),
         ("new", link(2, "a)|(b"), ErrorCode::InvalidRegularExpression),
         ("new", link(2, "(a{999}){999}"), ErrorCode::InvalidRegularExpression),
         ("new", PROMOTE, ErrorCode::ResourceNotFound),

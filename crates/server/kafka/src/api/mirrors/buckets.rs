@@ -164,14 +164,46 @@ impl Call<'_> {
     pub(super) async fn begin_restore(&self, choice: BucketChoice) -> Result<Option<Change>, RequestError> {
         let existing = self.link().ok().filter(|link| link.restores());
         let Some((link, bucket)) = existing.as_ref().and_then(|link| Some((link, link.bucket.as_ref()?))) else {
-            return Ok(Some(Change::Create(
+            return Ok(Some(Change::Create(Box::new(
                 self.checked_bucket_link(choice).await?.to_message(),
-            )));
+            ))));
         };
+        if !self.names_exactly(link, bucket, choice) && !self.finds_same_source(link, bucket, choice).await? {
+            return Err(error(ErrorCode::DuplicateResource, other_restore(link, bucket)));
+        }
+        let kinds = self.accepted_kinds();
+        let accepts_more = !link.closed && !kinds.iter().all(|kind| link.accepts(kind));
+        Ok(accepts_more.then_some(Change::AcceptOmissions(AcceptOmissions { kinds })))
+    }
+
+    /// Whether the request names the source of this restore of one topic. The bucket may no longer have that source.
+    fn names_exactly(&self, link: &Link, bucket: &MirrorBucket, choice: BucketChoice) -> bool {
+        let current = self.client.image().generation().map(|own| own.id);
+        let has_same_source = if link.restores_tier() {
+            choice.is_tiered
+        } else {
+            choice.as_of == Some(Timestamp(bucket.point_time_ms))
+        };
+        has_same_source
+            && link.restored_topic() == Some(self.asked.restored_topic)
+            && bucket.new_name == self.asked.new_name
+            && link.bootstrap_servers == self.asked.bootstrap_servers
+            && choice.generation.or(current) == Uuid::from_slice(&bucket.generation)
+    }
+
+    async fn finds_same_source(
+        &self,
+        link: &Link,
+        bucket: &MirrorBucket,
+        choice: BucketChoice,
+    ) -> Result<bool, RequestError> {
         // For one topic, no generation means the current one.
-        let earlier = Uuid::from_slice(&bucket.generation).filter(|_| bucket.topic.is_empty());
+        let earlier = Uuid::from_slice(&bucket.generation).filter(|_| link.restores_cluster());
         let generation = choice.generation.or(earlier);
-        let asked = self.checked_bucket_link(BucketChoice { generation, ..choice }).await?;
+        let asked = match self.checked_bucket_link(BucketChoice { generation, ..choice }).await {
+            Err(error) if error.code == ErrorCode::ResourceNotFound && !link.restores_cluster() => return Ok(false),
+            asked => asked?,
+        };
         // The source may have taken later restore points since the restore began.
         let has_same_point = asked.bucket.as_ref().is_some_and(|asked| {
             let is_chosen = choice.as_of.is_some() || choice.point.is_some();
@@ -189,12 +221,7 @@ impl Call<'_> {
                 link.exclusion.clone(),
             )
         };
-        if !has_same_point || source(&asked) != source(link) {
-            return Err(error(ErrorCode::DuplicateResource, other_restore(link, bucket)));
-        }
-        let kinds = self.accepted_kinds();
-        let accepts_more = !link.closed && !kinds.iter().all(|kind| link.accepts(kind));
-        Ok(accepts_more.then_some(Change::AcceptOmissions(AcceptOmissions { kinds })))
+        Ok(has_same_point && source(&asked) == source(link))
     }
 
     /// Records that the other clusters' objects at the URL are to be read there.

@@ -11,7 +11,7 @@ const URL: &str = "s3://logs/old";
 const GENERATION: [u8; 16] = [5; 16];
 
 fn bucket_link(restores: bool) -> Change {
-    Change::Create(MirrorLink {
+    Change::Create(Box::new(MirrorLink {
         id: 1,
         bootstrap_servers: URL.into(),
         bucket: Some(MirrorBucket {
@@ -23,7 +23,7 @@ fn bucket_link(restores: bool) -> Change {
             ..MirrorBucket::default()
         }),
         ..MirrorLink::default()
-    })
+    }))
 }
 
 fn setting(name: &str, value: &str) -> schema::MetadataRecord {

@@ -102,11 +102,11 @@ fn excluded_and_vendors_topics_are_not_created() {
 fn a_cluster_with_older_nodes_refuses_what_they_would_ignore() {
     let mut world = World::at_level(SHARE_LEVEL);
     world.operate(link(1, "a|b")).unwrap();
-    let excluding = Change::Create(MirrorLink {
+    let excluding = Change::Create(Box::new(MirrorLink {
         bootstrap_servers: "source:9092".into(),
         exclude_pattern: "a".into(),
         ..MirrorLink::default()
-    });
+    }));
     for (name, change) in [
         ("new", excluding),
         ("new", link(2, "(?!__).*")),
