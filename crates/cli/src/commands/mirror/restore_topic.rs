@@ -1,5 +1,6 @@
 //! `klamm backup restore`: restores one topic into a cluster that is in use. A temporary mirror does the work.
 
+use anyhow::anyhow;
 use clap::builder::NonEmptyStringValueParser;
 use klamm_client::ErrorCode;
 use klamm_client::admin::{Admin, ConfigResource, NewMirror, PlanRate};
@@ -92,6 +93,11 @@ impl RestoreTopic {
         }
         bucket_client.admin().create_mirror(&mirror).await?;
         let finished = self.consent.follow(common, admin, name).await?;
+        if finished.topics.is_empty() {
+            admin.delete_mirror(name).await?;
+            let text = "nothing was restored, because the source topic or its copy was deleted meanwhile";
+            return Err(anyhow!(text).into());
+        }
         print(common, &finished, outcome)?;
         self.apply_settings(admin).await?;
         Ok(admin.delete_mirror(name).await?)

@@ -193,13 +193,9 @@ fn states(mirror: &Mirror) -> String {
 
 /// Each cause appears once, because an outage affects every topic in the same way.
 pub fn problems(mirror: &Mirror) -> Vec<String> {
-    let mut causes = BTreeMap::<&str, Vec<&str>>::new();
+    let mut causes = BTreeMap::<String, Vec<&str>>::new();
     for topic in &mirror.topics {
-        let obstacle = topic
-            .partitions
-            .iter()
-            .find_map(|partition| partition.obstacle.as_ref());
-        for cause in topic.message.iter().chain(obstacle) {
+        for cause in topic.message.clone().into_iter().chain(first_obstacle(topic)) {
             causes.entry(cause).or_default().push(&topic.name);
         }
     }
@@ -208,6 +204,19 @@ pub fn problems(mirror: &Mirror) -> Vec<String> {
         others => format!("{} and {}: {cause}", topics[0], counted(others, "other topic")),
     });
     mirror.error.iter().cloned().chain(lines).collect()
+}
+
+/// An operator who accepts one partition's loss must know that other partitions have losses too.
+fn first_obstacle(topic: &MirrorTopic) -> Option<String> {
+    let mut obstacles = topic.partitions.iter().filter_map(|one| one.obstacle.as_ref());
+    let first = obstacles.next()?;
+    Some(match obstacles.filter(|other| *other != first).count() {
+        0 => first.clone(),
+        others => format!(
+            "{first} (the status in JSON shows other errors for {})",
+            counted(others, "partition")
+        ),
+    })
 }
 
 /// What the partitions of failed-over topics may lack.

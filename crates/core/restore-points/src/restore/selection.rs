@@ -38,8 +38,8 @@ pub fn select<'a>(image: &Image, link: &Link, catalog: &'a Catalog) -> (Vec<&'a 
             .map(|bucket| &bucket.new_name);
         if let Some(name) = new_name.filter(|name| wanted.is_empty() && image.mirrored_topic_by_name(name).is_none()) {
             let reason = format!(
-                "the topic has disappeared from the bucket since the restore began; `klamm mirror delete {}` abandons the \
-                 restore",
+                "the source topic has been deleted, or the bucket has lost it; undo a deletion with `klamm topic restore`, \
+                 or abandon this restore with `klamm mirror delete {}`",
                 link.name
             );
             omitted.push(Kind::Topic.missing(name, reason));

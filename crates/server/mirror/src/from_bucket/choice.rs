@@ -129,7 +129,10 @@ async fn snapshot(
 
 fn no_topic(name: &str, tiered: &[SourceTopic], is_tier_chosen: bool) -> RequestError {
     let mut message = if is_tier_chosen {
-        format!("The bucket has no tiered records under the name '{name}'. Leave out --tiered to use a restore point.")
+        format!(
+            "The bucket has no tiered records under the name '{name}'. Leave out --tiered to use a restore point, or undo a \
+             recent deletion with `klamm topic restore`."
+        )
     } else {
         format!(
             "There is no restore point, or it has no records of the topic '{name}'. If the topic was deleted, choose an \
