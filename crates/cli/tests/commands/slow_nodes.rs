@@ -85,9 +85,9 @@ fn a_slow_node_is_demoted_and_named() {
         get(&http(3), "/in-sync").0.contains("200")
     });
 
-    // The demoted replica takes over when a healthy node stops. The slow node may answer with older metadata.
+    // The demoted replica takes over when a healthy node stops.
     act(&["stop", "2"]);
-    until("the demoted replica to rejoin", || roles(&dev).1 == 3);
+    assert_eq!(roles(&dev).1, 3);
     drop(input);
     assert!(producer.wait().unwrap().success());
 }
