@@ -206,7 +206,7 @@ pub fn problems(mirror: &Mirror) -> Vec<String> {
     mirror.error.iter().cloned().chain(lines).collect()
 }
 
-/// An operator who accepts one partition's loss must know that other partitions have losses too.
+/// Also counts the partitions with other errors, because --accept-omissions accepts the losses of all partitions.
 fn first_obstacle(topic: &MirrorTopic) -> Option<String> {
     let mut obstacles = topic.partitions.iter().filter_map(|one| one.obstacle.as_ref());
     let first = obstacles.next()?;

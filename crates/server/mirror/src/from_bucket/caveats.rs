@@ -1,4 +1,4 @@
-//! What a restore of one topic lacks because of the source that the operator has chosen.
+//! Finds the omissions and warnings of a restore of one topic, which depend on its source: a point or the tier.
 
 use klamm_metadata::Image;
 use klamm_metadata::mirror::Link;

@@ -51,7 +51,7 @@ pub(super) struct Task {
     pub catalog: Option<Arc<Catalog>>,
     /// The findings of the last sync.
     omitted: Vec<Omission>,
-    /// When the last look at the tiered partitions was made, unless it has found damage.
+    /// When the tiered partitions were last checked; `None` if that check found damage.
     intact_at: Option<Instant>,
     /// The bounds that the local topics must reach in the catalog's view.
     targets: BTreeMap<TopicId, Vec<Bounds>>,
@@ -300,7 +300,7 @@ impl Task {
         Ok(bounds)
     }
 
-    /// The damage in the tiered partitions that an attached bucket copies, or else in those that it is about to promote.
+    /// Looks for an attached bucket's partitions without a manifest. During a promotion, only the promoted topics count.
     async fn watch_partitions(&mut self, catalog: &Catalog) -> Result<Vec<Omission>, Error> {
         let is_recent = self.intact_at.is_some_and(|at| at.elapsed() < WATCH_PAUSE);
         if catalog.point().is_some() || (is_recent && self.promoting.is_empty()) {
