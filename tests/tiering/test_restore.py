@@ -311,8 +311,8 @@ def test_a_share_group_resumes_at_its_start_offset(start, bucket):
     assert sorted(numbers) == [7, 8, 9, 10, 11]
 
 
-@pytest.mark.parametrize("has_bucket", [True, False])
-def test_without_backups_the_tiered_records_are_attached(start, bucket, tmp_path, has_bucket):
+@pytest.mark.parametrize(("has_bucket", "loses_partition"), [(True, False), (False, False), (False, True)])
+def test_without_backups_the_tiered_records_are_attached(start, bucket, tmp_path, has_bucket, loses_partition):
     old = start(nodes=1, bucket_url=url(bucket))
     new = start(nodes=1, **({"bucket_url": url(tmp_path / "own")} if has_bucket else {}))
     create(old, "orders", partitions=2)
@@ -327,11 +327,12 @@ def test_without_backups_the_tiered_records_are_attached(start, bucket, tmp_path
     new.run(f"bucket attach old --from {url(bucket)}")
     write(old, "orders", range(1400, 1500))
     until("the new records are copied", lambda: is_current(new, old, "orders"))
-    destroy(old)
-    shutil.rmtree(next(bucket.glob("*/*/1")))
-    assert "no usable object" in refusal(new, "mirror promote old")
-    until("the status has the omission", lambda: "orders-1" in str(new.json("mirror status old")["not_copied"]))
-    new.run("mirror promote old --accept-omissions")
+    if loses_partition:
+        destroy(old)
+        shutil.rmtree(next(bucket.glob("*/*/1")))
+        assert "no usable object" in refusal(new, "mirror promote old")
+        until("the status has the omission", lambda: "orders-1" in str(new.json("mirror status old")["not_copied"]))
+    new.run("mirror promote old --accept-omissions" if loses_partition else "mirror promote old")
     assert [topic["topic"] for topic in new.json("mirror status old")["topics"]] == ["orders"]
     assert read(new, "orders") == list(range(700, 1500))
     assert ("remote.storage.enable" in own_settings(new, "orders")) == has_bucket
