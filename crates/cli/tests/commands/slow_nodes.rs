@@ -30,6 +30,19 @@ fn roles(dev: &Dev) -> (usize, usize) {
     )
 }
 
+/// In how many partitions broker 2 has left the ISR while broker 3 was in it.
+fn handovers(place: &str) -> usize {
+    let history = klamm(&["--output", "json", "topic", "why", "orders", "--in", place]).json();
+    let is_handover = |entry: &&Value| {
+        let is_in_sync = |moment: &str, broker: i32| {
+            let isr = entry["happened"][moment]["isr"].as_array();
+            isr.is_some_and(|isr| isr.contains(&json!(broker)))
+        };
+        is_in_sync("before", 2) && is_in_sync("before", 3) && !is_in_sync("after", 2)
+    };
+    history.as_array().unwrap().iter().filter(is_handover).count()
+}
+
 #[test]
 fn a_slow_node_is_demoted_and_named() {
     let folder = tempfile::tempdir().unwrap();
@@ -85,9 +98,11 @@ fn a_slow_node_is_demoted_and_named() {
         get(&http(3), "/in-sync").0.contains("200")
     });
 
-    // The demoted replica takes over when a healthy node stops.
+    // A stopping node waits for the demoted replica. Brokers may serve older metadata, so only the history proves that.
     act(&["stop", "2"]);
-    assert_eq!(roles(&dev).1, 3);
+    until("broker 3 to rejoin each ISR before broker 2 leaves", || {
+        handovers(place) == 3
+    });
     drop(input);
     assert!(producer.wait().unwrap().success());
 }
