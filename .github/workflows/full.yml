@@ -14,7 +14,7 @@ permissions:
   contents: read
 
 env:
-  RUSTUP_TOOLCHAIN: "1.95"
+  RUSTUP_TOOLCHAIN: "1.100"
 
 jobs:
   tests:
@@ -26,14 +26,13 @@ jobs:
           persist-credentials: false
           # The upgrade tests build the released versions.
           fetch-depth: 0
-      # The oldest tested clients do not run on a later Python.
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          java-version: 17
+          java-version: 25
       - uses: actions/setup-go@v6
         with:
           go-version-file: tests/clients/franz-go/go.mod

@@ -30,7 +30,7 @@ Name: klamm
 Version: {version}
 Summary: Real Kafka-compatible clusters for tests, with faults on demand
 License: Apache-2.0
-Requires-Python: >=3.10
+Requires-Python: >=3.14
 Classifier: Framework :: Pytest
 Classifier: Operating System :: MacOS
 Classifier: Operating System :: POSIX :: Linux

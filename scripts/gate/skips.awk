@@ -15,11 +15,11 @@
   next
 }
 
-# Node: `﹣ TEST (1ms) # REASON`, or `ok 1 - TEST # SKIP REASON`. Node 20 also lists the tests that were not selected.
+# Node: `﹣ TEST (1ms) # REASON`, or `ok 1 - TEST # SKIP REASON`.
 /^ *﹣ .* # / || /^ *ok [0-9]+ - .* # SKIP/ {
   sub(/^ *(﹣|ok [0-9]+ -) /, "")
   sub(/( \([0-9.]+ms\))? # (SKIP )?/, ": ")
-  if (!/test name does not match pattern$/) print
+  print
   next
 }
 

@@ -226,10 +226,10 @@ run_franz-go() { tests/clients/run "$tested/klamm" franz-go; }
 step shippers - needs=venv,syslog-ng,binaries reads="$python",tests/validation,docs/guide/http.md by=prove
 run_shippers() { tests/validation/run "$tested/klamm" -s -k real_shipper; }
 
-step silent-host - needs=venv,java,go,kcat,binaries reads="$python",scripts/kafka-peer by=prove
+step silent-host - needs=venv,old-python,java,go,kcat,binaries reads="$python",scripts/kafka-peer by=prove
 run_silent-host() { tests/clients/run "$tested/klamm" silent-host; }
 
-step killed-broker - needs=venv,java,go,binaries reads="$python",scripts/kafka-peer by=prove
+step killed-broker - needs=venv,old-python,java,go,binaries reads="$python",scripts/kafka-peer by=prove
 run_killed-broker() { tests/clients/run "$tested/klamm" killed-broker; }
 
 step ecosystem - needs=venv,java,go,binaries reads="$python",tests/ecosystem,scripts/kafka-peer by=prove
@@ -306,7 +306,7 @@ long_proof parsers cc
 install_packages() {
   local name
   if [ -z "$(missing venv)" ]; then
-    for name in lint kubernetes kafka-python-3.0.12 confluent-kafka; do tests/clients/environment "$name"; done
+    for name in lint kubernetes kafka-python-3.0.13 confluent-kafka; do tests/clients/environment "$name"; done
     [ -z "${ACCEPTANCE:-}" ] || tests/clients/environment acceptance "$ACCEPTANCE/requirements.txt"
     [ -n "$(missing java)" ] || tests/applications/run --install java
   fi

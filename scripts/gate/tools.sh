@@ -6,7 +6,7 @@ works() { "$@" >/dev/null 2>&1; }
 
 # A tool that Debian lacks, or has only in an old version, goes into TOOL-install in this folder.
 prefixes=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-for tool in cargo-deny nextest go helm kubernetes mdbook; do PATH+=:$prefixes/$tool-install/bin; done
+for tool in cargo-deny nextest go helm kubernetes mdbook old-python; do PATH+=:$prefixes/$tool-install/bin; done
 # An ordinary user's PATH lacks the folder of dockerd and chroot.
 PATH+=:/usr/sbin
 
@@ -16,9 +16,10 @@ missing() { # TOOL
   build | binaries) ;;
   rustfmt) works cargo fmt --version || echo "no rustfmt" ;;
   clippy) works clippy-driver --version || echo "no clippy" ;;
-  python) works python3 -c 'import sys; assert sys.version_info >= (3, 11)' || echo "no Python 3.11" ;;
+  python) works python3 -c 'import sys; assert sys.version_info >= (3, 14)' || echo "no Python 3.14" ;;
   # Debian has the module venv even without the package python3-venv, but not ensurepip.
-  venv) works python3 -c 'import sys, ensurepip; assert sys.version_info >= (3, 11)' || echo "no Python 3.11 with venv" ;;
+  venv) works python3 -c 'import sys, ensurepip; assert sys.version_info >= (3, 14)' || echo "no Python 3.14 with venv" ;;
+  old-python) works python3.11 -c 'import ensurepip' || echo "no Python 3.11 for old clients" ;;
   java) have java javac mvn || echo "no JDK with Maven" ;;
   mdbook) have mdbook mdbook-mermaid || echo "no mdbook with mdbook-mermaid" ;;
   nextest) have cargo-nextest || echo "no cargo-nextest" ;;
@@ -64,6 +65,7 @@ packages_of() { # TOOL
   helm) packages="micromamba kubernetes-helm" ;;
   kubernetes) packages="micromamba etcd kubernetes-server kubernetes-client" ;;
   mdbook) packages="micromamba mdbook=0.5 mdbook-mermaid" ;;
+  old-python) packages="micromamba python=3.11" ;;
   nextest) packages="micromamba cargo-nextest" ;;
   nc) have nc.openbsd || echo apt-get netcat-openbsd ;;
   # These two can be installed and yet unusable.

@@ -123,7 +123,7 @@ class Cluster:
     def end_offsets(self, topic: str) -> list[int]:
         return self._offsets(topic, OffsetSpec.latest())
 
-    def wait_for_copy(self, source: "Cluster", topic: str) -> None:
+    def wait_for_copy(self, source: Cluster, topic: str) -> None:
         until(f"{topic} is copied", lambda: self.end_offsets(topic) == source.end_offsets(topic))
 
     def wait_until_in_sync(self) -> None:

@@ -18,7 +18,7 @@ from confluent_kafka import Producer
 producer = Producer({"bootstrap.servers": bootstrap})
 producer.produce("orders", b"0", on_delivery=lambda error, _: print(error))
 producer.flush()""",
-    "kafka-python-3.0.12": """
+    "kafka-python-3.0.13": """
 from kafka import KafkaProducer
 KafkaProducer(bootstrap_servers=bootstrap).send("orders", b"0").get()""",
     "aiokafka": """

@@ -201,7 +201,7 @@ def pinned(environment: str, package: str) -> str:
 
 CLIENTS = {
     name: Client("kafka-python", pinned(name, "kafka-python"), with_kafka_python)
-    for name in ("kafka-python-2.0.2", "kafka-python-2.3.3", "kafka-python-3.0.12")
+    for name in ("kafka-python-2.0.2", "kafka-python-2.3.3", "kafka-python-3.0.13")
 } | {
     "confluent-kafka": Client("confluent-kafka", pinned("confluent-kafka", "confluent-kafka"), with_confluent_kafka),
     "aiokafka": Client("aiokafka", pinned("aiokafka", "aiokafka"), with_aiokafka),

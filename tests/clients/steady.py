@@ -26,6 +26,8 @@ from typing import NamedTuple, Self
 from harness import host_and_port, until
 
 HERE = Path(__file__).resolve().parent
+# The old releases of the clients have no builds for later versions.
+OLD_PYTHON = "python3.11"
 BROKERS = (1, 2, 3)
 FEED, ASIDE, LOAD = "feed", "aside", "load"
 FIND_COORDINATOR = 10
@@ -210,7 +212,7 @@ def program(library: str, folder: Path) -> list[str]:
     command = [HERE / "environment", library]
     if version:
         (folder / "requirements.txt").write_text(library)
-        command = [HERE / "environment", f"steady-{name}-{version}", folder / "requirements.txt"]
+        command = [HERE / "environment", f"steady-{name}-{version}", folder / "requirements.txt", OLD_PYTHON]
     environment = subprocess.check_output(command, text=True).strip()
     return [f"{environment}/bin/python", str(HERE / "steady_client.py")]
 
@@ -220,7 +222,7 @@ def go_program(version: str, folder: Path) -> list[str]:
     if not binary.exists():
         if version:
             module = folder / f"{version}.mod"
-            module.write_text(f"module steady\ngo 1.22\nrequire github.com/twmb/franz-go v{version}\n")
+            module.write_text(f"module steady\ngo 1.27\nrequire github.com/twmb/franz-go v{version}\n")
             options = [f"-modfile={module}", "-mod=mod"]
         subprocess.run(["go", "build", *options, "-o", binary, "./steady"], check=True, cwd=HERE / "franz-go")
     return [str(binary)]

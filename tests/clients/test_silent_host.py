@@ -30,14 +30,14 @@ CASES = {
         ("produce", "retries=1"), ("produce", "enable.idempotence=false retries=0"), ("transact", ""), ("consume", ""),
         ("consume", "group.protocol=consumer"), ("share", ""),
     ]),
-    "kafka-python-3.0.12": (1, [*PYTHON_CLIENTS, ("produce", "enable_idempotence=false retries=0")]),
+    "kafka-python-3.0.13": (1, [*PYTHON_CLIENTS, ("produce", "enable_idempotence=false retries=0")]),
     "aiokafka": (1, [*PYTHON_CLIENTS, ("produce", "enable_idempotence=true")]),
     "kcat": (1, [("consume", "")]),
 }  # fmt: skip
 # The oldest release and a recent one of each range in the broker's prompts/software.rs.
 PROMPTED = [
     "confluent-kafka==2.0.2", "confluent-kafka", "franz-go==1.21.0", "franz-go", "java==2.8.2", "java==4.4.0",
-    "kafka-python==3.0.0", "kafka-python-3.0.12", "aiokafka==0.12.0", "aiokafka==0.15.0",
+    "kafka-python==3.0.0", "kafka-python-3.0.13", "aiokafka==0.12.0", "aiokafka",
 ]  # fmt: skip
 UNPROMPTED = ["kafka-python-2.0.2", "kafka-python-2.3.3"]
 PROMPTED_PRODUCERS = {"confluent-kafka": "enable.idempotence=true", "franz-go": ""}

@@ -125,7 +125,6 @@ def test_every_kind_of_skip_counts_even_if_the_step_does_not_run_again(gate):
     printed = [
         "skipped: cut (needs `ip` (iproute2), /dev/net/tun (denied)), full-disk (needs root)",
         "\ufe63 a page (0.2ms) # no screen",
-        "\ufe63 another page (0.1ms) # test name does not match pattern",
         "ok 3 - a unit # SKIP no clock",
         "-- a demo: skipped, only root can play it",
         "OK (skipped=1)",

@@ -27,12 +27,10 @@ from contextlib import ExitStack, nullcontext, suppress
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "deploy/python"))
 import klamm as package
-
-Found = TypeVar("Found")
 
 TIMEOUT = 60
 POLL_SECONDS = 0.02
@@ -40,7 +38,7 @@ LOG_LINES_SHOWN = 40
 WITHOUT_PROXY = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def until(what: str, condition: Callable[[], Found]) -> Found:
+def until[Found](what: str, condition: Callable[[], Found]) -> Found:
     deadline = time.monotonic() + TIMEOUT
     while not (found := condition()):
         assert time.monotonic() < deadline, f"timed out waiting until {what}"

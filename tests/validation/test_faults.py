@@ -177,7 +177,7 @@ def test_valid_records_are_stored_once_and_in_order_while_leaders_die(cluster, c
 @pytest.mark.parametrize(
     ("client", "expected"),
     [
-        ("kafka-python-3.0.12", {"continues": False, "commits": False, "recovers": True}),
+        ("kafka-python-3.0.13", {"continues": False, "commits": False, "recovers": True}),
         ("aiokafka", {"continues": False, "commits": True, "recovers": True}),
         ("franz-go", {"continues": True, "commits": True, "recovers": True}),
     ],

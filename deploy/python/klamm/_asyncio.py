@@ -6,15 +6,12 @@ import threading
 from collections.abc import AsyncIterator, Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import asynccontextmanager
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate
 
 from ._cluster import Cluster
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def _in_thread(call: Callable[[], T]) -> Future[T]:
+def _in_thread[T](call: Callable[[], T]) -> Future[T]:
     """Unlike the threads of `asyncio.to_thread`, a cancelled call does not delay the end of the event loop."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
@@ -29,11 +26,11 @@ def _in_thread(call: Callable[[], T]) -> Future[T]:
     return future
 
 
-def _awaitable(
+def _awaitable[**P, T](
     method: Callable[Concatenate[Cluster, P], T],
-) -> Callable[Concatenate["AsyncCluster", P], Coroutine[Any, Any, T]]:
+) -> Callable[Concatenate[AsyncCluster, P], Coroutine[Any, Any, T]]:
     @functools.wraps(method)
-    async def call(self: "AsyncCluster", /, *args: P.args, **kwargs: P.kwargs) -> T:
+    async def call(self: AsyncCluster, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return await asyncio.wrap_future(_in_thread(lambda: method(self.sync, *args, **kwargs)))
 
     return call

@@ -5,13 +5,10 @@ import os
 import subprocess
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Literal, TypedDict
+from typing import Any, Literal, TypedDict, Unpack
 
 from ._binary import StrPath, spawn, stop
 from ._types import Error, Settings, parse, require_list, setting_flags
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 Guarantee = Literal["at-least-once", "at-most-once", "exactly-once"]
 
@@ -112,7 +109,7 @@ def check(
     output: str | None = None,
     settings: Settings | None = None,
     binary: StrPath | None = None,
-    **options: "Unpack[CheckOptions]",
+    **options: Unpack[CheckOptions],
 ) -> Report:
     """Checks a program that reads the topic `input` and writes the topic `output` or a `sink`, on a new cluster."""
     return run_check(binary, [*topic_flags(input, output), *setting_flags(settings)], command, options)

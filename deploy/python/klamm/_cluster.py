@@ -11,7 +11,7 @@ from contextlib import closing
 from datetime import datetime
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import Any, Unpack
 from urllib.parse import urlsplit
 
 from ._binary import StrPath, spawn, stop
@@ -38,16 +38,13 @@ from ._types import (
     setting_flags,
 )
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
 # The cluster's own timeout error says what was missing, so the socket waits this much longer.
 GRACE_SECONDS = 30
 # The cluster closes the connection during a larger request, before its error can be read.
 REQUEST_BYTES_MAX = 64 << 20
 SHOWN_EVENTS_MAX = 100
 
-running: list["Cluster"] = []
+running: list[Cluster] = []
 
 
 class Cluster:
@@ -91,7 +88,7 @@ class Cluster:
         self.brokers = self.bootstrap.split(",")
         running.append(self)
 
-    def __enter__(self) -> "Cluster":
+    def __enter__(self) -> Cluster:
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: TracebackType | None) -> None:
@@ -272,7 +269,7 @@ class Cluster:
         return [parse(Fault, one) for one in self._call("clear-faults", id=fault.id if fault else None)["faults"]]
 
     def check(
-        self, command: Sequence[StrPath], *, input: str, output: str | None = None, **options: "Unpack[CheckOptions]"
+        self, command: Sequence[StrPath], *, input: str, output: str | None = None, **options: Unpack[CheckOptions]
     ) -> Report:
         """Runs `klamm.check` on this cluster. The topics must be missing or empty."""
         flags = [*topic_flags(input, output), f"--in={self.folder}"]

@@ -5,7 +5,7 @@ import os
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from enum import Enum
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 Setting = str | int | float | bool | os.PathLike[str]
 Settings = Mapping[str, Setting | Sequence[Setting]]
@@ -13,7 +13,6 @@ Data = str | bytes | None
 FaultKind = Literal[
     "lose-ack", "lose-write", "delay", "fail-commit", "fence-transaction", "time-out-transaction", "fail-request"
 ]
-T = TypeVar("T")
 
 
 class Error(Exception):
@@ -143,7 +142,7 @@ def controller() -> Target:
     return Role({"controller": True})
 
 
-def parse(kind: type[T], response: Mapping[str, Any]) -> T:
+def parse[T](kind: type[T], response: Mapping[str, Any]) -> T:
     """Builds a dataclass from a response, which may have more fields."""
     names = {one.name for one in fields(kind)}  # type: ignore[arg-type]
     return kind(**{name: value for name, value in response.items() if name in names})
