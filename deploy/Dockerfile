@@ -3,7 +3,7 @@
 # The Kafka-compatible image adds a shell, Kafka's commands, and the scripts and folders of Kafka's images.
 #   docker build --file deploy/Dockerfile --target kafka --tag klamm-kafka .
 # scripts/build-image makes either image from a binary built on this machine, and pulls nothing.
-ARG RUST=1.95
+ARG RUST=1.100
 FROM rust:${RUST}-bookworm AS files
 # `release` and `quick` build a slower program in a fraction of the time. `quick` needs no musl: its image includes glibc.
 ARG PROFILE=fastest

@@ -62,7 +62,7 @@ impl Proxies {
         // With an unescaped `/` or `@` in the password, a part of the password would be taken for the host.
         let has_whole_login =
             |proxy: &Intercept| value.matches('@').count() == usize::from(proxy.basic_auth().is_some());
-        match Matcher::builder().all(value).build().intercept(url) {
+        match Matcher::builder().all(value).build_lossy().intercept(url) {
             Some(proxy) if is_usable(proxy.uri()) && has_whole_login(&proxy) => Ok(Some(proxy)),
             _ => Err(BadProxy { variable: name.clone() }),
         }
@@ -71,7 +71,10 @@ impl Proxies {
     fn is_exempt(&self, url: &Uri) -> bool {
         // The matcher applies `*` to names only, and needs some proxy before it consults its exceptions.
         let exempts_all = self.exceptions.split(',').any(|entry| entry.trim() == "*");
-        let matcher = Matcher::builder().all("proxy.invalid").no(&self.exceptions).build();
+        let matcher = Matcher::builder()
+            .all("proxy.invalid")
+            .no(&self.exceptions)
+            .build_lossy();
         is_loopback(url) || exempts_all || matcher.intercept(url).is_none()
     }
 }

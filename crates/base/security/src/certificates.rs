@@ -195,7 +195,7 @@ fn expiry(file: &Path, certificates: &[CertificateDer<'_>]) -> Option<Expiry> {
     let parsed = certificates
         .iter()
         .filter_map(|der| x509_cert::Certificate::from_der(der).ok());
-    let ends = parsed.map(|certificate| certificate.tbs_certificate.validity.not_after.to_unix_duration());
+    let ends = parsed.map(|certificate| certificate.tbs_certificate().validity().not_after.to_unix_duration());
     Some(Expiry {
         file: file.to_owned(),
         unix_seconds: ends.min()?.as_secs(),

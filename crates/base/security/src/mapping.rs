@@ -5,7 +5,7 @@ mod rule;
 use std::fmt;
 use std::str::FromStr;
 
-use klamm_trust::java_name;
+use klamm_trust::{java_name, rfc_4514_name};
 use rustls::pki_types::CertificateDer;
 use x509_cert::der::Decode;
 
@@ -50,9 +50,11 @@ impl PrincipalMapping {
     /// No rule matches.
     pub fn principal(&self, certificate: &CertificateDer<'_>) -> Result<Principal, UnmappedSubject> {
         let parsed = x509_cert::Certificate::from_der(certificate);
-        let subject = parsed.map(|parsed| parsed.tbs_certificate.subject).unwrap_or_default();
+        let subject = parsed
+            .map(|parsed| parsed.tbs_certificate().subject().clone())
+            .unwrap_or_default();
         let name = self.map(java_name(&subject).unwrap_or_default())?;
-        Ok(Principal::user(name).with_alias(&subject.to_string()))
+        Ok(Principal::user(name).with_alias(&rfc_4514_name(&subject).unwrap_or_default()))
     }
 
     fn map(&self, subject: String) -> Result<String, UnmappedSubject> {

@@ -53,7 +53,7 @@ pub fn node_uri(node: i32) -> String {
 /// The node that a certificate names, if it names exactly one.
 pub fn named_node(certificate: &CertificateDer<'_>) -> Option<i32> {
     let certificate = x509_cert::Certificate::from_der(certificate).ok()?;
-    let (_, names) = certificate.tbs_certificate.get::<SubjectAltName>().ok()??;
+    let (_, names) = certificate.tbs_certificate().get_extension::<SubjectAltName>().ok()??;
     let mut ids = names.0.iter().filter_map(|name| match name {
         GeneralName::UniformResourceIdentifier(uri) => AsRef::<str>::as_ref(uri).strip_prefix(URI_BEGIN),
         _ => None,

@@ -141,7 +141,7 @@ fn well_formed(certificate: &[u8]) -> Result<Fields<'_>, Flaw> {
 /// Whether the authority key identifier of `signed` fits `trusted`. Missing and unreadable identifiers fit.
 fn is_named_by(trusted: &Fields<'_>, signed: &Fields<'_>) -> bool {
     let named = signed.list(ID_CE_AUTHORITY_KEY_IDENTIFIER).unwrap_or_default();
-    let key: Option<OctetStringRef<'_>> = trusted.get(ID_CE_SUBJECT_KEY_IDENTIFIER).unwrap_or_default();
+    let key: Option<&OctetStringRef> = trusted.get(ID_CE_SUBJECT_KEY_IDENTIFIER).unwrap_or_default();
     let key_fits = (tagged(&named, 0).zip(key)).is_none_or(|(named, key)| named.value() == key.as_bytes());
     key_fits && (trusted.is_old || tagged(&named, 2).is_none_or(|serial| serial.value() == trusted.serial))
 }

@@ -32,7 +32,7 @@ impl<'a> Fields<'a> {
         let body = elements(first(AnyRef::from_der(der)?)?)?;
         let is_old = tagged(&body, 0).is_none();
         let [serial, _, issuer, _, subject, ..] = body[usize::from(!is_old)..] else {
-            return Err(Tag::Sequence.length_error());
+            return Err(Tag::Sequence.length_error().into());
         };
         let extensions = match tagged(&body, 3) {
             Some(wrapper) => elements(first(wrapper)?)?,
@@ -77,7 +77,7 @@ impl<'a> Fields<'a> {
         self.extensions.iter().find(|extension| extension.id == id.as_bytes())
     }
 
-    pub fn get<T: Decode<'a>>(&self, id: ObjectIdentifier) -> der::Result<Option<T>> {
+    pub fn get<T: Decode<'a, Error = der::Error>>(&self, id: ObjectIdentifier) -> der::Result<Option<T>> {
         self.extension(id).map(|found| T::from_der(found.value)).transpose()
     }
 
@@ -92,7 +92,7 @@ impl<'a> Extension<'a> {
         let (id, is_critical, value) = match elements(encoded)?[..] {
             [id, value] => (id, false, value),
             [id, critical, value] => (id, critical.value() != [0], value),
-            _ => return Err(Tag::Sequence.length_error()),
+            _ => return Err(Tag::Sequence.length_error().into()),
         };
         Ok(Extension {
             id: id.value(),
@@ -116,7 +116,7 @@ pub(crate) fn first(sequence: AnyRef<'_>) -> der::Result<AnyRef<'_>> {
 }
 
 /// The element with the context-specific tag `[number]`.
-pub(crate) fn tagged<'a>(elements: &[AnyRef<'a>], number: u8) -> Option<AnyRef<'a>> {
+pub(crate) fn tagged<'a>(elements: &[AnyRef<'a>], number: u32) -> Option<AnyRef<'a>> {
     let has_number = |tag: Tag| tag.is_context_specific() && tag.number().value() == number;
     elements.iter().copied().find(|element| has_number(element.tag()))
 }

@@ -46,12 +46,12 @@ pub(crate) struct Parsed(pub TbsCertificate);
 
 impl Parsed {
     pub fn new(certificate: &[u8]) -> der::Result<Parsed> {
-        Ok(Parsed(Certificate::from_der(certificate)?.tbs_certificate))
+        Ok(Parsed(Certificate::from_der(certificate)?.tbs_certificate().clone()))
     }
 
     /// The subject's attributes of one type, the most specific last. `None` stands for a value that is not text.
     pub fn attributes(&self, id: ObjectIdentifier) -> impl Iterator<Item = Option<String>> {
-        let all = self.0.subject.0.iter().flat_map(|part| part.0.iter());
+        let all = self.0.subject().iter();
         all.filter(move |attribute| attribute.oid == id)
             .map(|attribute| subject::text(&attribute.value))
     }
@@ -59,7 +59,7 @@ impl Parsed {
     /// Whether the common name stands for this DNS name. As in Java, only the last common name counts, and only if no
     /// alternative name is a DNS name.
     pub fn has_common_name(&self, host: &str) -> bool {
-        let Ok(names) = self.0.get::<SubjectAltName>() else {
+        let Ok(names) = self.0.get_extension::<SubjectAltName>() else {
             return false;
         };
         let mut names = names.iter().flat_map(|(_, names)| &names.0);
@@ -69,7 +69,7 @@ impl Parsed {
 
     /// Checks the validity and the extended key usage, which the library does only for a certificate in a chain.
     pub fn check(&self, role: Role, now: UnixTime) -> Result<(), CertificateError> {
-        let (time, validity) = (now, &self.0.validity);
+        let (time, validity) = (now, self.0.validity());
         let [not_before, not_after] =
             [validity.not_before, validity.not_after].map(|end| UnixTime::since_unix_epoch(end.to_unix_duration()));
         if time < not_before {
@@ -78,7 +78,7 @@ impl Parsed {
         if time > not_after {
             return Err(CertificateError::ExpiredContext { time, not_after });
         }
-        let Ok(listed) = self.0.get::<ExtendedKeyUsage>() else {
+        let Ok(listed) = self.0.get_extension::<ExtendedKeyUsage>() else {
             return Err(CertificateError::BadEncoding);
         };
         let is_allowed = listed.is_none_or(|(_, listed)| role.purposes().iter().any(|one| listed.0.contains(one)));

@@ -40,7 +40,7 @@ use rustls::{
 use self::fields::Fields;
 use self::leaf::{Parsed, Role};
 use self::stand_in::StandIn;
-pub use self::subject::java_name;
+pub use self::subject::{java_name, rfc_4514_name};
 pub use self::warning::{print_warnings_with, warn_once};
 
 /// The contents of a truststore. As in Java, a certificate that may not sign others identifies only its own holder.
@@ -295,7 +295,7 @@ fn warn(certificate: &[u8], problem: &str) {
 fn describe(certificate: &[u8]) -> String {
     let subject = Parsed::new(certificate)
         .ok()
-        .and_then(|parsed| java_name(&parsed.0.subject));
+        .and_then(|parsed| java_name(parsed.0.subject()));
     match subject.filter(|subject| !subject.is_empty()) {
         Some(subject) => format!("the certificate of {:.200}", subject.escape_debug().to_string()),
         None => "a certificate".to_owned(),

@@ -16,8 +16,8 @@ use crate::fields::{Fields, tagged};
 use crate::leaf::{COMMON_NAME, Parsed};
 
 const EMAIL_ADDRESS: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.1");
-const DNS_NAME_TAG: u8 = 2;
-const IP_ADDRESS_TAG: u8 = 7;
+const DNS_NAME_TAG: u32 = 2;
+const IP_ADDRESS_TAG: u32 = 7;
 
 /// Texts are in lower case.
 enum Name {

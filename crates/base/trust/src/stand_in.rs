@@ -7,13 +7,16 @@
 use rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm as Algorithm,
 };
+use x509_cert::Version;
 use x509_cert::der::asn1::{AnyRef, Ia5String, OctetString};
 use x509_cert::der::oid::AssociatedOid;
-use x509_cert::der::{self, Decode, Encode, Reader, SliceReader};
-use x509_cert::ext::Extension;
+use x509_cert::der::{self, Decode, Encode, TagNumber, Tagged};
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, SubjectAltName};
-use x509_cert::{Certificate, Version};
+use x509_cert::ext::{Extension, Extensions};
+
+use crate::fields::{elements, first};
+use crate::leaf::Parsed;
 
 #[derive(Debug)]
 pub(crate) struct StandIn {
@@ -27,10 +30,9 @@ pub(crate) struct StandIn {
 impl StandIn {
     /// `host` joins the alternative names, so that the name constraints of the CAs apply to it.
     pub fn new(real: &[u8], host: Option<&str>) -> der::Result<StandIn> {
-        let mut certificate = Certificate::from_der(real)?;
-        let body = &mut certificate.tbs_certificate;
-        let names = body.get::<SubjectAltName>()?;
-        let mut extensions = body.extensions.take().unwrap_or_default();
+        let Parsed(body) = Parsed::new(real)?;
+        let names = body.get_extension::<SubjectAltName>()?;
+        let mut extensions = body.extensions().cloned().unwrap_or_default();
         extensions.retain(|extension| extension.extn_id != BasicConstraints::OID);
         if let Some(host) = host {
             let mut names = names.map(|(_, names)| names).unwrap_or_default();
@@ -42,12 +44,15 @@ impl StandIn {
                 extn_value: OctetString::new(names.to_der()?)?,
             });
         }
-        body.version = Version::V3;
-        body.extensions = (!extensions.is_empty()).then_some(extensions);
+        let whole = AnyRef::from_der(real)?;
+        let signed = first(whole)?;
+        let replacement = as_version_3(signed, &extensions)?;
+        let mut certificate = elements(whole)?;
+        certificate[0] = AnyRef::from_der(&replacement)?;
         Ok(StandIn {
-            replacement: body.to_der()?,
-            signed: SliceReader::new(AnyRef::from_der(real)?.value())?.tlv_bytes()?.to_vec(),
             der: certificate.to_der()?.into(),
+            signed: signed.to_der()?,
+            replacement,
         })
     }
 
@@ -58,6 +63,19 @@ impl StandIn {
             algorithm,
         }
     }
+}
+
+/// The signed part of a certificate, with version 3 and other extensions.
+fn as_version_3(signed: AnyRef<'_>, extensions: &Extensions) -> der::Result<Vec<u8>> {
+    let [version_tag, extensions_tag] = [0, 3].map(|number| TagNumber(number).context_specific(true));
+    let (version, encoded) = (Version::V3.to_der()?, extensions.to_der()?);
+    let mut fields = elements(signed)?;
+    fields.retain(|field| ![version_tag, extensions_tag].contains(&field.tag()));
+    fields.insert(0, AnyRef::new(version_tag, &version)?);
+    if !extensions.is_empty() {
+        fields.push(AnyRef::new(extensions_tag, &encoded)?);
+    }
+    fields.to_der()
 }
 
 #[derive(Debug)]

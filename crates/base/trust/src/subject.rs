@@ -1,28 +1,52 @@
-//! Formats a certificate's subject like Java's `X500Principal.getName()`, which is how Kafka's ACLs spell it.
+//! Formats a certificate's subject in the two ways that ACLs may spell it.
 
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::der::{Any, Encode, Tag, Tagged};
 use x509_cert::name::Name;
 
-/// The subject in Java's variant of RFC 2253.
+/// The subject as Java's `X500Principal.getName()` prints it, in a variant of RFC 2253. Kafka's ACLs use this form.
 pub fn java_name(subject: &Name) -> Option<String> {
+    join(subject, java_attribute)
+}
+
+/// The subject in RFC 4514 form. The spelling must never change, or a stored DENY would stop matching.
+pub fn rfc_4514_name(subject: &Name) -> Option<String> {
+    join(subject, rfc_4514_attribute)
+}
+
+fn join(subject: &Name, attribute: fn(&AttributeTypeAndValue) -> Option<String>) -> Option<String> {
     let mut parts = Vec::new();
-    for part in subject.0.iter().rev() {
-        let attributes: Option<Vec<String>> = part.0.iter().map(attribute).collect();
+    for part in subject.iter_rdn() {
+        let attributes: Option<Vec<String>> = part.iter().map(attribute).collect();
         parts.push(attributes?.join("+"));
     }
+    parts.reverse();
     Some(parts.join(","))
 }
 
-fn attribute(attribute: &AttributeTypeAndValue) -> Option<String> {
+fn java_attribute(attribute: &AttributeTypeAndValue) -> Option<String> {
     let oid = attribute.oid.to_string();
     let keyword = keyword(&oid);
     if let (Some(keyword), Some(text)) = (keyword, text(&attribute.value)) {
         return Some(format!("{keyword}={}", escape(&text)));
     }
-    let der = attribute.value.to_der().ok()?;
-    let hex: String = der.iter().map(|byte| format!("{byte:02x}")).collect();
-    Some(format!("{}=#{hex}", keyword.unwrap_or(&oid)))
+    Some(format!("{}=#{}", keyword.unwrap_or(&oid), hex(&attribute.value)?))
+}
+
+/// The certificate library escapes the value, but its choice of names varies between releases.
+fn rfc_4514_attribute(attribute: &AttributeTypeAndValue) -> Option<String> {
+    let oid = oid_names::ObjectIdentifier::from_bytes(attribute.oid.as_bytes()).ok();
+    let name = oid.and_then(|oid| oid_names::db::DB.find_names_for_oid(oid).min_by_key(|name| name.len()));
+    let printed = attribute.to_string();
+    let (_, value) = printed.split_once('=')?;
+    Some(match name {
+        Some(name) if !value.starts_with('#') => format!("{}={value}", name.to_ascii_uppercase()),
+        _ => format!("{}=#{}", attribute.oid, hex(&attribute.value)?),
+    })
+}
+
+fn hex(value: &Any) -> Option<String> {
+    Some(value.to_der().ok()?.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 /// RFC 2253 names only these attributes.
@@ -96,6 +120,18 @@ mod tests {
             ("CN=#12023432", "CN=#12023432"),
         ] {
             assert_eq!(java_name(&subject.parse().unwrap()).unwrap(), expected, "{subject}");
+        }
+    }
+
+    #[test]
+    fn the_rfc_4514_form_is_spelled_as_in_released_versions() {
+        for subject in [
+            "EMAIL=a@b,SERIALNUMBER=42,GIVENNAME=Ann,SN=Lee,OU=a+CN=bbb,DC=c",
+            r"CN=\#1\, a=b\0a\ ",
+            "1.2.840.113549.1.9.2=#0c0161,1.3.6.1.5.5.7.9.3=#130146",
+            "2.5.4.3=#1e04004700f6",
+        ] {
+            assert_eq!(rfc_4514_name(&subject.parse().unwrap()).unwrap(), subject);
         }
     }
 }

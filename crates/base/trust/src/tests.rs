@@ -7,9 +7,10 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose, NameConstraints, SanType, SigningKey, date_time_ymd,
 };
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
+use x509_cert::Version;
 use x509_cert::der::asn1::BitString;
-use x509_cert::der::{Decode, Encode};
-use x509_cert::{Certificate, Version};
+use x509_cert::der::{Any, Decode, Encode, Tagged};
+use x509_cert::name::Name;
 
 use super::*;
 
@@ -55,11 +56,13 @@ fn issue(version: Version, params: CertificateParams, issuer: Option<&Holder>) -
     let signed = params.signed_by(&key, &Issuer::from_params(issuer_params, issuer_key));
     let mut der = signed.unwrap().der().clone();
     if version == Version::V1 {
-        let mut certificate = Certificate::from_der(&der).unwrap();
-        certificate.tbs_certificate.version = version;
-        certificate.tbs_certificate.extensions = None;
-        let signature = issuer_key.sign(&certificate.tbs_certificate.to_der().unwrap());
-        certificate.signature = BitString::from_bytes(&signature.unwrap()).unwrap();
+        let mut certificate = Vec::<Any>::from_der(&der).unwrap();
+        // The version and the extensions are the only tagged fields.
+        let mut body: Vec<Any> = certificate[0].decode_as().unwrap();
+        body.retain(|field| !field.tag().is_context_specific());
+        let signature = issuer_key.sign(&body.to_der().unwrap()).unwrap();
+        certificate[0] = Any::encode_from(&body).unwrap();
+        certificate[2] = Any::encode_from(&BitString::from_bytes(&signature).unwrap()).unwrap();
         der = certificate.to_der().unwrap().into();
     }
     let mut chain = vec![der];
@@ -193,8 +196,11 @@ fn signatures_validity_and_possession_of_the_key_are_checked() {
         assert_outcome(&by(None), &by(None), "InvalidCertificate");
 
         let mut altered = by(Some(&root));
-        let mut certificate = Certificate::from_der(&altered.chain[0]).unwrap();
-        certificate.tbs_certificate.subject = format!("CN={HOST},O=admins").parse().unwrap();
+        let mut certificate = Vec::<Any>::from_der(&altered.chain[0]).unwrap();
+        let mut body: Vec<Any> = certificate[0].decode_as().unwrap();
+        let subject: Name = format!("CN={HOST},O=admins").parse().unwrap();
+        body[if version == Version::V1 { 4 } else { 5 }] = Any::encode_from(&subject).unwrap();
+        certificate[0] = Any::encode_from(&body).unwrap();
         altered.chain[0] = certificate.to_der().unwrap().into();
         assert_outcome(&altered, &root, "BadSignature");
 

@@ -233,11 +233,7 @@ impl<'a> Reader<'a> {
             return Ok(None);
         };
         let bytes = self.take(count * 4)?;
-        let numbers = bytes.chunks_exact(4).map(|four| {
-            let mut value = [0; 4];
-            value.copy_from_slice(four);
-            i32::from_be_bytes(value)
-        });
+        let numbers = bytes.as_chunks().0.iter().copied().map(i32::from_be_bytes);
         Ok(Some(numbers.collect()))
     }
 

@@ -86,13 +86,12 @@ const MULTIPLIER: u32 = 0x5bd1_e995;
 /// The 32-bit murmur2 hash with Kafka's seed.
 pub fn murmur2(data: &[u8]) -> u32 {
     let mut hash = SEED ^ data.len() as u32;
-    let mut words = data.chunks_exact(4);
-    for word in &mut words {
-        let mut k = u32::from_le_bytes([word[0], word[1], word[2], word[3]]).wrapping_mul(MULTIPLIER);
+    let (words, tail) = data.as_chunks();
+    for word in words {
+        let mut k = u32::from_le_bytes(*word).wrapping_mul(MULTIPLIER);
         k ^= k >> 24;
         hash = hash.wrapping_mul(MULTIPLIER) ^ k.wrapping_mul(MULTIPLIER);
     }
-    let tail = words.remainder();
     if !tail.is_empty() {
         for (position, byte) in tail.iter().enumerate() {
             hash ^= u32::from(*byte) << (8 * position);

@@ -9,7 +9,7 @@
 use std::cmp::Ordering;
 use std::sync::LazyLock;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -75,7 +75,7 @@ pub fn first_view(session: &Value, topics: &Value) -> Option<String> {
     Some(view.into_string())
 }
 
-fn navigation(session: &Session) -> Markup {
+fn navigation(session: &Session) -> Html {
     let is_offered = |area: &&Area| (area.id != "failures" || session.dev) && (area.id != "schemas" || session.schemas);
     let icon = |class: &str, drawing: &str| {
         html! { svg class=(class) viewBox="0 0 24 24" aria-hidden="true" { path d=(drawing) {} } }
@@ -96,7 +96,7 @@ fn navigation(session: &Session) -> Markup {
     }
 }
 
-fn bar(topics: usize, has_internal: bool) -> Markup {
+fn bar(topics: usize, has_internal: bool) -> Html {
     html! {
         div .bar {
             span .filter { "Filter topics  /" }
@@ -107,7 +107,7 @@ fn bar(topics: usize, has_internal: bool) -> Markup {
     }
 }
 
-fn no_topics() -> Markup {
+fn no_topics() -> Html {
     html! {
         div .empty {
             p .title { "There are no topics yet" }
@@ -116,7 +116,7 @@ fn no_topics() -> Markup {
     }
 }
 
-fn table(topics: &[Row<'_>], has_ticks: bool) -> Markup {
+fn table(topics: &[Row<'_>], has_ticks: bool) -> Html {
     html! {
         table .rows .many[topics.len() > WHOLE_MAX] aria-label="Topics" {
             thead {
@@ -132,7 +132,7 @@ fn table(topics: &[Row<'_>], has_ticks: bool) -> Markup {
 }
 
 /// A topic's name has no character that must be encoded in an address.
-fn row(topic: &Row<'_>, has_tick: bool) -> Markup {
+fn row(topic: &Row<'_>, has_tick: bool) -> Html {
     html! {
         tr {
             @if has_tick { td { span .box {} } }

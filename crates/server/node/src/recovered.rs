@@ -20,7 +20,7 @@ pub(super) fn logs(reports: &RecoveryReports, directories: &DataDirectories) -> 
             partition: id.partition.0,
             directory_id: id_bytes(directory.as_bytes()),
         }));
-        let directory = optional_id(Some(*directory).filter(|_| directories.count() > 1));
+        let directory = optional_id((directories.count() > 1).then_some(*directory));
         for replica in &report.replicas {
             request.damaged.extend(damaged(replica, &directory));
             request.replica_logs.push(replica_log(replica, &directory));

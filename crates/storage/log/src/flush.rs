@@ -104,7 +104,7 @@ impl Shared {
     pub fn mend(&self) {
         let mild = |rank: u8| (rank < 3).then_some(0);
         // An error means that a flush has failed, and that must not be cleared.
-        let _ = self.failure.fetch_update(Ordering::AcqRel, Ordering::Acquire, mild);
+        let _ = self.failure.try_update(Ordering::AcqRel, Ordering::Acquire, mild);
     }
 
     pub fn revision(&self) -> u64 {

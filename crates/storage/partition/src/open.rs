@@ -166,7 +166,7 @@ pub(crate) fn rebuild_state(
             log.block_on(damage.segment)?;
             Ok(None)
         }
-        rebuilt => Ok(Some(rebuilt?).filter(|_| !log.is_blocked())),
+        rebuilt => Ok((!log.is_blocked()).then_some(rebuilt?)),
     }
 }
 

@@ -23,7 +23,8 @@ pub(super) fn with_public_key(key: &PrivateKeyDer<'_>, own: &CertificateDer<'_>)
         reader.read_sequence(|key| Ok((key.next().read_u8()?, key.next().read_bytes()?)))
     })
     .ok()?;
-    let public = Certificate::from_der(own).ok()?.tbs_certificate.subject_public_key_info;
+    let own = Certificate::from_der(own).ok()?;
+    let public = own.tbs_certificate().subject_public_key_info();
     let point = public.subject_public_key.raw_bytes();
     let inner = yasna::construct_der(|writer| {
         writer.write_sequence(|key| {

@@ -4,7 +4,7 @@
 use std::num::NonZeroU32;
 
 use cbc::cipher::block_padding::Pkcs7;
-use cbc::cipher::{BlockCipher, BlockDecryptMut, KeyInit, KeyIvInit};
+use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt, KeyInit, KeyIvInit};
 use ring::{digest, hmac, pbkdf2};
 use yasna::models::ObjectIdentifier;
 use yasna::{ASN1Result, BERReader, parse_ber};
@@ -75,14 +75,10 @@ impl Cipher {
     }
 }
 
-fn decrypt_cbc<C: BlockCipher + BlockDecryptMut + KeyInit>(
-    key: &[u8],
-    iv: &[u8],
-    data: &[u8],
-) -> Result<Vec<u8>, StoreError> {
+fn decrypt_cbc<C: BlockCipherDecrypt + KeyInit>(key: &[u8], iv: &[u8], data: &[u8]) -> Result<Vec<u8>, StoreError> {
     let decryptor = cbc::Decryptor::<C>::new_from_slices(key, iv).map_err(|_| StoreError::Malformed)?;
     decryptor
-        .decrypt_padded_vec_mut::<Pkcs7>(data)
+        .decrypt_padded_vec::<Pkcs7>(data)
         .map_err(|_| StoreError::WrongPassword)
 }
 

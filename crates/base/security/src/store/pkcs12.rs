@@ -154,10 +154,10 @@ fn unpack(bags: Vec<Typed>) -> Result<Store, StoreError> {
 /// The certificate at `own`, followed by its issuers. Bags have no defined order.
 fn chain(certificates: &[CertificateDer<'static>], own: usize) -> Vec<CertificateDer<'static>> {
     let parsed: Vec<_> = certificates.iter().map(|der| Certificate::from_der(der).ok()).collect();
-    let fields = |at: usize| Some(&parsed.get(at)?.as_ref()?.tbs_certificate);
+    let fields = |at: usize| Some(parsed.get(at)?.as_ref()?.tbs_certificate());
     let issuer = |at: &usize| {
-        let issued = fields(*at).filter(|issued| issued.issuer != issued.subject)?;
-        (0..parsed.len()).find(|other| fields(*other).is_some_and(|other| other.subject == issued.issuer))
+        let issued = fields(*at).filter(|issued| issued.issuer() != issued.subject())?;
+        (0..parsed.len()).find(|other| fields(*other).is_some_and(|other| other.subject() == issued.issuer()))
     };
     let positions = std::iter::successors(Some(own), issuer).take(CHAIN_MAX);
     positions.filter_map(|at| certificates.get(at).cloned()).collect()

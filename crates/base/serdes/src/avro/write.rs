@@ -353,7 +353,9 @@ fn read_uuid(text: &str) -> Option<Vec<u8>> {
         return None;
     }
     let pairs = digits
-        .chunks_exact(2)
+        .as_chunks::<2>()
+        .0
+        .iter()
         .map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());
     pairs.collect()
 }

@@ -166,7 +166,7 @@ pub(crate) async fn committed(
         };
         let group = OffsetFetchRequestGroup {
             group_id,
-            member_id: Some(identity.member_id.as_str()).filter(|_| identity.generation >= 0),
+            member_id: (identity.generation >= 0).then_some(identity.member_id.as_str()),
             member_epoch: identity.generation,
             topics: topics.map(|topics| topics.into_iter().map(topic).collect()),
         };

@@ -50,7 +50,7 @@ pub(super) fn note_log(overlay: &mut Overlay, broker: NodeId, report: &LogReport
         LogRequest::Confirmation(_) => draft.reported = Some((broker, Some(end))),
         LogRequest::Takeover if !report.overdue => return Ok(()),
         LogRequest::Election | LogRequest::Takeover => {
-            draft.reported = Some((broker, Some(end))).filter(|_| state.reported_end(broker) != Some(end));
+            draft.reported = (state.reported_end(broker) != Some(end)).then_some((broker, Some(end)));
             draft.reports_overdue = report.overdue && image.allows_unclean_election(&topic.name);
         }
     }

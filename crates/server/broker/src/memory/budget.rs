@@ -51,7 +51,7 @@ impl Pool {
         units == 0
             || self
                 .balance
-                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, take)
+                .try_update(Ordering::SeqCst, Ordering::SeqCst, take)
                 .is_ok()
     }
 

@@ -1,7 +1,7 @@
 //! Filters in the Common Expression Language (CEL), with the names that Kafka UI gives to the parts of a record.
 //!
-//! They run inside a broker, and the interpreter has no limits of its own. So nothing is allowed that could build values
-//! much larger than the record, and loops look at the clock.
+//! They run inside a broker, so nothing is allowed that could build values much larger than the record, and loops look
+//! at the clock.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -249,7 +249,7 @@ async fn relay(mut client: TcpStream, target: &str, versions: Versions) -> std::
             API_VERSIONS => {
                 // In flexible versions, a count of one byte precedes entries of seven bytes.
                 let count = usize::from(response[10]) - 1;
-                for entry in response[11..].chunks_exact_mut(7).take(count) {
+                for entry in response[11..].as_chunks_mut::<7>().0.iter_mut().take(count) {
                     if let Some((_, max)) = versions.iter().find(|(key, _)| key.to_be_bytes() == entry[..2]) {
                         entry[2..4].fill(0);
                         entry[4..6].copy_from_slice(&max.to_be_bytes());

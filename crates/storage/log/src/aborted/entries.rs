@@ -139,8 +139,8 @@ pub(super) fn encode(transaction: &AbortedTransaction) -> [u8; ENTRY_SIZE] {
         transaction.last_offset.0,
         transaction.last_stable_offset.0,
     ];
-    for (place, number) in entry[2..].chunks_exact_mut(8).zip(numbers) {
-        place.copy_from_slice(&number.to_be_bytes());
+    for (place, number) in entry[2..].as_chunks_mut().0.iter_mut().zip(numbers) {
+        *place = number.to_be_bytes();
     }
     entry
 }

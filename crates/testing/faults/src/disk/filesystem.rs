@@ -6,12 +6,12 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, OpenAccMode,
-    OpenFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs,
-    ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, OpenAccMode, OpenFlags, Owner,
+    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite,
+    Request, SecurityContext, SetAttr, WriteFlags,
 };
 use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 use rustix::fs::{FallocateFlags, Mode, OFlags, RenameFlags, fstatvfs};
@@ -188,30 +188,21 @@ impl Filesystem for Shell {
         &self,
         _req: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
+        wanted: SetAttr,
         _fh: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<BsdFileFlags>,
+        _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
         let changes = Changes {
-            mode,
-            uid,
-            gid,
-            size,
-            accessed: atime,
-            modified: mtime,
+            mode: wanted.mode.map(|mode| mode.bits().into()),
+            uid: wanted.uid,
+            gid: wanted.gid,
+            size: wanted.size,
+            accessed: wanted.atime,
+            modified: wanted.mtime,
         };
         let work = move |tree: &Tree| tree.change(ino, &changes);
-        let Some(size) = size else {
+        let Some(size) = wanted.size else {
             return attributes(self.on_tree(work), reply);
         };
         let size_now = self.tree.node(ino).and_then(|node| node.size());
@@ -228,15 +219,34 @@ impl Filesystem for Shell {
         }
     }
 
-    fn mkdir(&self, _req: &Request, parent: INodeNo, name: &OsStr, mode: u32, _umask: u32, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        _req: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: fuser::Mode,
+        _umask: fuser::Mode,
+        _owner: Owner,
+        _contexts: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         let made = name.to_owned();
-        let work = move |tree: &Tree| tree.make_folder(parent, &made, mode);
+        let work = move |tree: &Tree| tree.make_folder(parent, &made, mode.bits().into());
         self.judged(Operation::Create, (parent, Some(name)), work, |result| {
             entry(result, reply)
         });
     }
 
-    fn symlink(&self, _req: &Request, parent: INodeNo, link_name: &OsStr, target: &Path, reply: ReplyEntry) {
+    fn symlink(
+        &self,
+        _req: &Request,
+        parent: INodeNo,
+        link_name: &OsStr,
+        target: &Path,
+        _owner: Owner,
+        _contexts: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         let (made, target) = (link_name.to_owned(), target.to_owned());
         let work = move |tree: &Tree| tree.make_symlink(parent, &made, &target);
         self.judged(Operation::Create, (parent, Some(link_name)), work, |result| {
@@ -268,6 +278,7 @@ impl Filesystem for Shell {
         newparent: INodeNo,
         newname: &OsStr,
         flags: fuser::RenameFlags,
+        _owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let flags = RenameFlags::from_bits_retain(flags.bits());
@@ -275,7 +286,7 @@ impl Filesystem for Shell {
         empty(renamed, reply);
     }
 
-    fn open(&self, _req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _req: &Request, ino: INodeNo, flags: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
         let (for_writing, is_synced) = manner(flags);
         let opened = self.on_tree(|tree| tree.files.open(tree.node(ino)?, for_writing, is_synced));
         match opened {
@@ -289,13 +300,16 @@ impl Filesystem for Shell {
         _req: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _umask: u32,
-        flags: i32,
+        mode: fuser::Mode,
+        _umask: fuser::Mode,
+        flags: OpenFlags,
+        _kill_suid_gid: bool,
+        _owner: Owner,
+        _contexts: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let made = name.to_owned();
-        let work = move |tree: &Tree| create(tree, (parent, &made), mode, OpenFlags(flags));
+        let work = move |tree: &Tree| create(tree, (parent, &made), mode.bits().into(), flags);
         let answer = |result: io::Result<(FileAttr, u64)>| match result {
             Ok((attributes, handle)) => {
                 let handle = FileHandle(handle);
@@ -369,10 +383,10 @@ impl Filesystem for Shell {
         fh: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: fuser::FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let mode = FallocateFlags::from_bits_retain(mode.cast_unsigned());
+        let mode = FallocateFlags::from_bits_retain(mode.bits().cast_unsigned());
         let work = move |tree: &Tree| tree.files.allocate(fh.0, offset, length, mode);
         self.judged(Operation::Write, (ino, None), work, |result| empty(result, reply));
     }
