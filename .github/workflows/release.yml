@@ -28,13 +28,16 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - uses: actions/setup-node@v5
         with:
           node-version: 26
       - name: Install the tools
         run: |
           sudo apt-get update
-          sudo apt-get install -y --no-install-recommends musl-tools busybox netcat-openbsd python3-venv
+          sudo apt-get install -y --no-install-recommends musl-tools busybox netcat-openbsd
           rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools --target "$(uname -m)-unknown-linux-musl"
       - run: scripts/release ${{ matrix.architecture }}
       - uses: actions/upload-artifact@v5

@@ -48,6 +48,9 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: cargo test --package klamm-os
       - run: pip install . pytest confluent-kafka

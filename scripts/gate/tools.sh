@@ -7,6 +7,8 @@ works() { "$@" >/dev/null 2>&1; }
 # A tool that Debian lacks, or has only in an old version, goes into TOOL-install in this folder.
 prefixes=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 for tool in cargo-deny nextest go helm kubernetes mdbook old-python; do PATH+=:$prefixes/$tool-install/bin; done
+# These replace an older version on the PATH.
+for tool in python venv java npm; do PATH=$prefixes/$tool-install/bin:$PATH; done
 # An ordinary user's PATH lacks the folder of dockerd and chroot.
 PATH+=:/usr/sbin
 
@@ -20,7 +22,8 @@ missing() { # TOOL
   # Debian has the module venv even without the package python3-venv, but not ensurepip.
   venv) works python3 -c 'import sys, ensurepip; assert sys.version_info >= (3, 14)' || echo "no Python 3.14 with venv" ;;
   old-python) works python3.11 -c 'import ensurepip' || echo "no Python 3.11 for old clients" ;;
-  java) have java javac mvn || echo "no JDK with Maven" ;;
+  java) { have java mvn && works javac --release 25 --version; } || echo "no JDK 25 with Maven" ;;
+  npm) { have npm && works node -e 'assert(parseInt(process.versions.node) >= 26)'; } || echo "no Node 26 with npm" ;;
   mdbook) have mdbook mdbook-mermaid || echo "no mdbook with mdbook-mermaid" ;;
   nextest) have cargo-nextest || echo "no cargo-nextest" ;;
   kubernetes) have etcd kube-apiserver kube-controller-manager kube-scheduler kubectl || echo "no Kubernetes control plane" ;;
@@ -56,11 +59,11 @@ packages_of() { # TOOL
   cc) packages="apt-get gcc libc6-dev" ;;
   cargo-deny) packages="micromamba cargo-deny" ;;
   go) packages="micromamba go-nocgo" ;;
-  java) packages="apt-get default-jdk-headless maven" ;;
-  npm) packages="apt-get nodejs npm" ;;
+  java) packages="micromamba openjdk=25 maven" ;;
+  npm) packages="micromamba nodejs=26" ;;
   promtool) packages="apt-get prometheus" ;;
   syslog-ng) packages="apt-get syslog-ng-core syslog-ng-mod-http" ;;
-  python | venv) packages="apt-get python3 python3-venv" ;;
+  python | venv) packages="micromamba python=3.14" ;;
   clippy | rustfmt) packages="rustup $1" ;;
   helm) packages="micromamba kubernetes-helm" ;;
   kubernetes) packages="micromamba etcd kubernetes-server kubernetes-client" ;;
