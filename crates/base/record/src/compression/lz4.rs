@@ -1,13 +1,11 @@
-//! Reads lz4 frames that declare large blocks, as the Go clients write them.
-//!
-//! The library's decoder zeroes a buffer of the declared size, 4 MiB, for every batch. This reader sizes its buffer by
-//! the data. It takes only valid headers of independent blocks, and leaves all other frames to the library.
+//! Reads lz4 frames. Unlike in the library, a frame may end with an empty uncompressed block, or stop after a whole
+//! block without an end mark. Released versions have stored such batches, which must stay readable.
 
 use std::hash::Hasher as _;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read, Write as _};
 
 use lz4_flex::block::{DecompressError, decompress_into};
-use lz4_flex::frame::Error;
+use lz4_flex::frame::{Error, FrameDecoder};
 use twox_hash::XxHash32;
 
 use super::window::Window;
@@ -16,12 +14,17 @@ const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 /// The flags of format version 1 with independent blocks.
 const INDEPENDENT: u8 = 0x60;
 const BLOCK_CHECKSUMS: u8 = 0x10;
+const CONTENT_SIZE: u8 = 0x08;
 const CONTENT_CHECKSUM: u8 = 0x04;
 /// The bit of a block's length that marks uncompressed data.
 const UNCOMPRESSED: u32 = 1 << 31;
 /// The buffer starts at this multiple of a block's compressed size, and doubles until the block fits.
 const FIRST_RATIO: usize = 4;
 
+/// Reads a frame that declares large blocks, as the Go clients write them.
+///
+/// The library's decoder zeroes a buffer of the declared size, 4 MiB, for every batch. This reader sizes its buffer by
+/// the data. It takes only valid headers of independent blocks, and leaves all other frames to [`OtherFrame`].
 pub(super) struct LargeBlocks<'a> {
     rest: &'a [u8],
     flags: u8,
@@ -49,8 +52,7 @@ impl<'a> LargeBlocks<'a> {
         Ok(u32::from_le_bytes(bytes))
     }
 
-    /// Adds the next block to the window, and returns its size, which is 0 at the end of the frame. Like the library, this
-    /// accepts a frame without an end mark.
+    /// Adds the next block to the window, and returns its size, which is 0 at the end of the frame.
     pub fn next(&mut self, window: &mut Window) -> io::Result<usize> {
         let Ok(length) = self.number() else { return Ok(0) };
         let has_checksum = self.flags & CONTENT_CHECKSUM != 0;
@@ -88,12 +90,62 @@ impl<'a> LargeBlocks<'a> {
     }
 }
 
+/// Reads a frame with the library's decoder.
+pub(super) struct OtherFrame<'a> {
+    data: &'a [u8],
+    decoder: FrameDecoder<&'a [u8]>,
+}
+
+impl<'a> OtherFrame<'a> {
+    pub fn open(data: &'a [u8]) -> OtherFrame<'a> {
+        let decoder = FrameDecoder::new(data);
+        OtherFrame { data, decoder }
+    }
+
+    #[cold]
+    fn is_end(&self, error: &io::Error) -> bool {
+        let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+        let is_empty_block = matches!(cause, Some(Error::InvalidBlockInfo));
+        is_empty_block || (error.kind() == io::ErrorKind::UnexpectedEof && lacks_end_mark(self.data) == Some(true))
+    }
+}
+
+impl Read for OtherFrame<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        match self.decoder.read(into) {
+            Err(error) if self.is_end(&error) => Ok(0),
+            other => other,
+        }
+    }
+}
+
+/// `None` if the header or a block is incomplete.
+fn lacks_end_mark(data: &[u8]) -> Option<bool> {
+    let (&[flags, _, _], rest) = data.strip_prefix(&MAGIC)?.split_first_chunk()?;
+    let optional = |flag: u8, bytes: usize| if flags & flag == 0 { 0 } else { bytes };
+    let mut rest = rest.get(optional(CONTENT_SIZE, 8)..)?;
+    while let Some((length, block)) = rest.split_first_chunk() {
+        match u32::from_le_bytes(*length) {
+            0 => return Some(false),
+            length => rest = block.get((length & !UNCOMPRESSED) as usize + optional(BLOCK_CHECKSUMS, 4)..)?,
+        }
+    }
+    Some(true)
+}
+
 #[cfg(test)]
 mod tests {
-    use lz4_flex::frame::{BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
+    use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
     use proptest::prelude::*;
 
     use super::*;
+
+    fn write(info: FrameInfo, content: &[u8]) -> Vec<u8> {
+        let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
+        encoder.write_all(content).unwrap();
+        encoder.flush().unwrap();
+        encoder.finish().unwrap()
+    }
 
     fn read(frame: &[u8]) -> Option<Vec<u8>> {
         crate::decompress(crate::Compression::Lz4, frame, usize::MAX).ok()
@@ -101,7 +153,7 @@ mod tests {
 
     fn read_with_library(frame: &[u8]) -> Option<Vec<u8>> {
         let mut bytes = Vec::new();
-        FrameDecoder::new(frame).read_to_end(&mut bytes).ok().map(|_| bytes)
+        OtherFrame::open(frame).read_to_end(&mut bytes).ok().map(|_| bytes)
     }
 
     #[test]
@@ -119,6 +171,26 @@ mod tests {
         assert_eq!(window[50..], *b"aaaaab");
     }
 
+    #[test]
+    fn a_frame_needs_no_end_mark_but_whole_blocks() {
+        let content = b"klamm".repeat(20_000);
+        for size in [BlockSize::Max64KB, BlockSize::Max4MB] {
+            let plain = FrameInfo::new().block_size(size);
+            let full = plain.clone().block_checksums(true);
+            for info in [plain, full.content_size(Some(content.len() as u64))] {
+                let frame = write(info, &content);
+                let blocks = &frame[..frame.len() - 4];
+                for end in [&[][..], &[0, 0], &UNCOMPRESSED.to_le_bytes()[..], &[0; 4]] {
+                    assert!(
+                        read(&[blocks, end].concat()) == Some(content.clone()),
+                        "{size:?} {end:?}"
+                    );
+                }
+                assert_eq!(read(&blocks[..blocks.len() - 1]), None);
+            }
+        }
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
@@ -131,9 +203,7 @@ mod tests {
             let content: Vec<u8> = runs.iter().flat_map(|(bytes, times)| bytes.repeat(*times)).collect();
             let info = FrameInfo::new().block_size(BlockSize::Max256KB);
             let info = info.block_checksums(checksums.0).content_checksum(checksums.1);
-            let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
-            encoder.write_all(&content).unwrap();
-            let frame = encoder.finish().unwrap();
+            let frame = write(info, &content);
             prop_assert!(LargeBlocks::open(&frame).is_some());
             prop_assert!(read(&frame) == Some(content));
 

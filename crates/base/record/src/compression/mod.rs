@@ -139,6 +139,8 @@ fn lz4(block: &[u8]) -> Result<Vec<u8>, CodecFailure> {
         .block_size(BlockSize::Max64KB);
     let mut encoder = FrameEncoder::with_frame_info(info, Vec::with_capacity(block.len() / 2));
     encoder.write_all(block).map_err(failure)?;
+    // Otherwise the header of a single block would get a content size, which Kafka's clients do not write.
+    encoder.flush().map_err(failure)?;
     encoder.finish().map_err(failure)
 }
 

@@ -47,7 +47,7 @@ impl<'a> Unpacked<'a> {
             Compression::Gzip => Pieces::Stream(Box::new(flate2::bufread::MultiGzDecoder::new(data))),
             Compression::Lz4 => match lz4::LargeBlocks::open(data) {
                 Some(blocks) => Pieces::Blocks(blocks),
-                None => Pieces::Stream(Box::new(lz4_flex::frame::FrameDecoder::new(data))),
+                None => Pieces::Stream(Box::new(lz4::OtherFrame::open(data))),
             },
             Compression::Zstd => Pieces::Stream(Box::new(zstd::open(data))),
         };
