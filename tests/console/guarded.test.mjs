@@ -2,7 +2,7 @@
 // the nodes themselves, as it does in a real cluster.
 
 import assert from "node:assert/strict";
-import { after, before, test } from "node:test";
+import { after, test } from "node:test";
 import { checkAccessOf, launch, problems, visit, visitor } from "./browser.mjs";
 import { run, start } from "./cluster.mjs";
 
@@ -10,7 +10,7 @@ const ADMIN = { username: "admin", password: "a long password" };
 const ALICE = { username: "alice", password: "grüne Äpfel: süß" };
 
 let browser;
-before(async () => (browser = await launch()));
+// If no test is selected, `after` runs without waiting for `before`, so the first test starts the browser.
 after(() => browser?.close());
 
 /** One node with the topics orders and salaries, each with a record and a group. */
@@ -27,7 +27,7 @@ async function nodeWith(context, settings) {
 
 /** Somebody at the console, with the steps that such a person takes. */
 async function person(context, { address }, login) {
-  const page = await visitor(browser, login);
+  const page = await visitor((browser ??= await launch()), login);
   context.after(() => page.context().close());
   return {
     page,

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, Self
 
 import wire
-from harness import Found, Node, Server, free_ports, until
+from harness import Node, Server, free_ports, until
 
 SETTINGS = {
     "offsets_topic_num_partitions": 1,
@@ -183,7 +183,7 @@ class Fleet:
                 self.damaged.remove(node)
             self.launch(node)
 
-    def wait(self, what: str, condition: Callable[[], Found]) -> Found:
+    def wait[Found](self, what: str, condition: Callable[[], Found]) -> Found:
         began = time.monotonic()
 
         def attempt() -> Any:

@@ -26,7 +26,6 @@ from audit import Audit
 from cycle import FAILED, INTERNAL, MAIN_TOPICS, RIGHT, VOID, Case, Cycle, Result
 from file_faults import FAULTS, IN_PLACE, build_bad_sectors, node_kinds, partition_kinds, version_of
 from fleet import Fleet, Partition, Refusal, Setup
-from harness import Found
 from scrub_stories import STORIES
 from template import METADATA_SNAPSHOT, Template
 from workload import TOPICS, Workload
@@ -102,7 +101,7 @@ def choose(cases: list[Case], options: argparse.Namespace) -> list[Case]:
     return {"partition": shared, "node": alone}.get(options.level, shared + alone)
 
 
-def dealt(items: list[Found], most: int) -> list[list[Found]]:
+def dealt[Item](items: list[Item], most: int) -> list[list[Item]]:
     count = -(-len(items) // most)
     return [items[start::count] for start in range(count)]
 

@@ -89,18 +89,24 @@ def run(root: Path) -> None:
 def restart_as_daemon(terminal: Terminal, cluster_id: str) -> None:
     terminal.run(FORMAT.rstrip() + " --ignore-formatted")
     started = terminal.run("bin/kafka-server-start.sh -daemon config/server.properties --override num.partitions=4")
-    daemon = os.pidfd_open(int(started.split()[2].rstrip(";")))
+    daemon = int(started.split()[2].rstrip(";"))
+
+    def is_running() -> bool:
+        """Only this test runs the copy in its folder, so a reused process id does not count."""
+        return os.path.realpath(f"/proc/{daemon}/exe") == os.path.realpath(terminal.root / "klamm")
+
     try:
         terminal.run("bin/cub kafka-ready -b localhost:9092 1 60")
+        assert is_running()
         assert terminal.run("bin/kafka-cluster.sh cluster-id -b localhost:9092") == f"Cluster ID: {cluster_id}\n"
         users = terminal.run("bin/kafka-configs.sh -b localhost:9092 --describe --entity-type users")
         assert users == "SCRAM credential configs for user-principal 'alice' are SCRAM-SHA-512=iterations=4096\n"
         assert "no running node" in terminal.run("bin/kafka-server-stop.sh --node-id=2")
         assert "PartitionCount: 4" in terminal.run(f"{CREATE}; {DESCRIBE}".replace("quickstart", "other"))
         terminal.run("bin/kafka-server-stop.sh --process-role=broker,controller")
-        until("the daemon has exited", lambda: select.select([daemon], [], [], 0)[0])
+        until("the daemon has exited", lambda: not is_running())
         assert terminal.run("! bin/kafka-server-stop.sh") == "No kafka server to stop\n"
     finally:
         with suppress(ProcessLookupError):
-            signal.pidfd_send_signal(daemon, signal.SIGKILL)
-        os.close(daemon)
+            if is_running():
+                os.kill(daemon, signal.SIGKILL)

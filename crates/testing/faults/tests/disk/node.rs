@@ -1,6 +1,6 @@
 //! A server with its data on the breakable disk: acknowledged records must survive power losses.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use klamm_faults::disk::{Disk, NamesLast, Survivors};
@@ -21,8 +21,9 @@ fn program() -> Option<PathBuf> {
         return Some(program.into());
     }
     let own = std::env::current_exe().unwrap();
-    let beside = own.parent().and_then(Path::parent).unwrap().join("klamm");
-    beside.exists().then_some(beside)
+    // Cargo keeps a test a few folders below the programs, and the depth varies between its versions.
+    let profile = own.ancestors().find(|folder| folder.join(".cargo-lock").exists())?;
+    Some(profile.join("klamm")).filter(|program| program.exists())
 }
 
 async fn more(workload: &Workload) {
