@@ -5,7 +5,7 @@
 
 mod counts;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use klamm_broker::metrics::{Family, Value};
 use klamm_client::admin::NewTopic;
@@ -15,12 +15,12 @@ use klamm_testkit::Cluster;
 use tokio::runtime::{Builder, Runtime};
 
 const BATCHES: u32 = 500;
-/// Counted: 135, and 182 on a busy machine, where more time passes between two batches.
-const ALLOCATIONS_MAX: f64 = 260.0;
-/// Counted: 2, and 6 on a busy machine.
+/// Counted: 116.
+const ALLOCATIONS_MAX: f64 = 200.0;
+/// Counted: 3, and 5 on a starved machine.
 const WAITS_MAX: f64 = 12.0;
-/// Counted: 28, and 39 on a busy machine.
-const SYSTEM_CALLS_MAX: f64 = 60.0;
+/// Counted: 24 to 26.
+const SYSTEM_CALLS_MAX: f64 = 45.0;
 
 /// The brokers share one thread, and what it hands to others is counted, too.
 fn runtime_of_brokers() -> Runtime {
@@ -66,19 +66,10 @@ fn a_small_batch_stays_cheap() {
         client.producer(ProducerConfig::default()).unwrap()
     });
     client.block_on(send(&producer));
-    let (allocations, waits) = (counts::allocations(), counts::waits());
-    client.block_on(send(&producer));
-    let allocations = counts::allocations() - allocations;
-    let new_waits = |name: &str| {
-        let now = counts::waits();
-        let named = now.iter().filter(|(thread, _)| thread.starts_with(name));
-        named
-            .filter_map(|(thread, now)| now.checked_sub(*waits.get(thread)?))
-            .sum::<u64>()
-    };
-    let (all, of_journals) = (new_waits(""), new_waits("klamm-journal"));
-    check("allocations", allocations, ALLOCATIONS_MAX);
-    check("waits of threads", all, WAITS_MAX);
+    let (busy, idle) = busy_and_idle(&client, &producer, Costs::of);
+    check("allocations", busy.allocations, idle.allocations, ALLOCATIONS_MAX);
+    check("waits of threads", busy.waits, idle.waits, WAITS_MAX);
+    let of_journals = busy.waits_of_journals;
     if JournalRing::new().is_ok() {
         assert!(
             of_journals < 20,
@@ -87,9 +78,9 @@ fn a_small_batch_stays_cheap() {
     } else {
         klamm_tests::skip("io_uring is not permitted here");
     }
-    match counts::system_calls(|| client.block_on(send(&producer))) {
-        Ok(calls) => check("system calls", calls, SYSTEM_CALLS_MAX),
-        Err(reason) => {
+    match busy_and_idle(&client, &producer, |work| counts::system_calls(work)) {
+        (Ok(busy), Ok(idle)) => check("system calls", busy, idle, SYSTEM_CALLS_MAX),
+        (Err(reason), _) | (_, Err(reason)) => {
             klamm_tests::skip(&format!("system calls are not counted: {reason}"));
             assert_ne!(std::env::var("CI").as_deref(), Ok("true"), "{reason}");
         }
@@ -97,11 +88,46 @@ fn a_small_batch_stays_cheap() {
     brokers.shutdown_timeout(Duration::from_secs(10));
 }
 
-fn check(what: &str, count: u64, max: f64) {
-    let a_batch = count as f64 / f64::from(BATCHES);
+struct Costs {
+    allocations: u64,
+    waits: u64,
+    waits_of_journals: u64,
+}
+
+impl Costs {
+    fn of(work: &mut dyn FnMut()) -> Costs {
+        let (allocations, waits) = (counts::allocations(), counts::waits());
+        work();
+        let (allocations, now) = (counts::allocations() - allocations, counts::waits());
+        let new_waits = |name: &str| {
+            let named = now.iter().filter(|(thread, _)| thread.starts_with(name));
+            named
+                .filter_map(|(thread, now)| now.checked_sub(*waits.get(thread)?))
+                .sum()
+        };
+        Costs {
+            allocations,
+            waits: new_waits(""),
+            waits_of_journals: new_waits("klamm-journal"),
+        }
+    }
+}
+
+/// Counts while the batches are sent, and then for as long without them. Heartbeats cost the same in both periods, and
+/// would outweigh the batches on a slow machine.
+fn busy_and_idle<T>(client: &Runtime, producer: &Producer, count: impl Fn(&mut dyn FnMut()) -> T) -> (T, T) {
+    let mut duration = Duration::ZERO;
+    let busy = count(&mut || {
+        let start = Instant::now();
+        client.block_on(send(producer));
+        duration = start.elapsed();
+    });
+    (busy, count(&mut || std::thread::sleep(duration)))
+}
+
+fn check(what: &str, busy: u64, idle: u64, max: f64) {
+    assert!(busy > BATCHES.into(), "only {busy} {what} were counted");
+    let a_batch = busy.saturating_sub(idle) as f64 / f64::from(BATCHES);
     println!("a batch: {a_batch} {what}");
-    assert!(
-        a_batch > 1.0 && a_batch < max,
-        "{a_batch} {what} for a batch, expected less than {max}"
-    );
+    assert!(a_batch < max, "{a_batch} {what} for a batch, expected less than {max}");
 }
