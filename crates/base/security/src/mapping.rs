@@ -5,9 +5,8 @@ mod rule;
 use std::fmt;
 use std::str::FromStr;
 
-use klamm_trust::{java_name, rfc_4514_name};
+use klamm_trust::Subject;
 use rustls::pki_types::CertificateDer;
-use x509_cert::der::Decode;
 
 use crate::Principal;
 use rule::Rule;
@@ -37,31 +36,38 @@ pub enum MappingError {
     TooLong,
 }
 
-/// No rule matches a certificate's subject.
+/// No rule matches a certificate's subject, or the subject is malformed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no rule in ssl_principal_mapping_rules matches the subject {0:?}")]
-pub struct UnmappedSubject(String);
+pub struct UnmappedSubject(Option<String>);
+
+impl fmt::Display for UnmappedSubject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Some(subject) => write!(
+                f,
+                "no rule in ssl_principal_mapping_rules matches the subject {subject:?}"
+            ),
+            None => f.write_str("the certificate's subject is malformed"),
+        }
+    }
+}
 
 impl PrincipalMapping {
     /// The principal of a certificate. Its alias is the subject in RFC 4514 form, which stored ACLs may use.
-    /// A certificate that can't be parsed has an empty subject, so its owner is not the anonymous user.
     ///
     /// # Errors
-    /// No rule matches.
+    /// No rule matches, or the subject is malformed. Any substitute for the subject would escape a DENY.
     pub fn principal(&self, certificate: &CertificateDer<'_>) -> Result<Principal, UnmappedSubject> {
-        let parsed = x509_cert::Certificate::from_der(certificate);
-        let subject = parsed
-            .map(|parsed| parsed.tbs_certificate().subject().clone())
-            .unwrap_or_default();
-        let name = self.map(java_name(&subject).unwrap_or_default())?;
-        Ok(Principal::user(name).with_alias(&rfc_4514_name(&subject).unwrap_or_default()))
+        let subject = Subject::of(certificate).ok_or(UnmappedSubject(None))?;
+        let name = self.map(subject.java_name())?;
+        Ok(Principal::user(name).with_alias(&subject.rfc_4514_name()))
     }
 
     fn map(&self, subject: String) -> Result<String, UnmappedSubject> {
         match self.rules.iter().find_map(|rule| rule.apply(&subject)) {
             Some(name) => Ok(name),
             None if self.has_default => Ok(subject),
-            None => Err(UnmappedSubject(subject)),
+            None => Err(UnmappedSubject(Some(subject))),
         }
     }
 }
@@ -126,7 +132,7 @@ impl Eq for PrincipalMapping {}
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertificateParams, DnType, DnValue, KeyPair};
+    use rcgen::{CertificateParams, CustomExtension, DnType, DnValue, KeyPair};
 
     use super::*;
 
@@ -158,8 +164,14 @@ mod tests {
             assert_eq!(names.map(|name| principal.is_named(name)), [true, true, false]);
         }
         let unreadable = CertificateDer::from(vec![1, 2, 3]);
-        assert_eq!(mapping(DEFAULT).principal(&unreadable), Ok(Principal::user("")));
-        assert!(mapping("RULE:CN=(.*)/$1/").principal(&unreadable).is_err());
+        assert_eq!(mapping(DEFAULT).principal(&unreadable), Err(UnmappedSubject(None)));
+
+        // A full parser refuses each of these fields.
+        params.serial_number = Some(vec![7; 30].into());
+        let extension = CustomExtension::from_oid_content(&[2, 999, u64::MAX], vec![5, 0]);
+        params.custom_extensions.push(extension);
+        let unusual = mapping(DEFAULT).principal(params.self_signed(&key).unwrap().der());
+        assert!(unusual.unwrap().is_named("EMAIL=a@b,CN=alice"));
     }
 
     #[test]

@@ -10,6 +10,8 @@ use x509_cert::der::{self, Decode, Reader, SliceReader, Tag, Tagged};
 
 /// The bit `keyCertSign` of the key usage.
 const SIGNS_CERTIFICATES: usize = 5;
+/// The tag of a DNS name among the alternative names.
+pub(crate) const DNS_NAME_TAG: u32 = 2;
 
 pub(crate) struct Fields<'a> {
     pub der: &'a [u8],
@@ -17,11 +19,13 @@ pub(crate) struct Fields<'a> {
     pub is_old: bool,
     pub serial: &'a [u8],
     pub issuer: &'a [u8],
+    pub validity: AnyRef<'a>,
     pub subject: &'a [u8],
     pub extensions: Vec<Extension<'a>>,
 }
 
 pub(crate) struct Extension<'a> {
+    pub encoded: AnyRef<'a>,
     pub id: &'a [u8],
     pub is_critical: bool,
     value: &'a [u8],
@@ -31,7 +35,7 @@ impl<'a> Fields<'a> {
     pub fn new(der: &'a [u8]) -> der::Result<Fields<'a>> {
         let body = elements(first(AnyRef::from_der(der)?)?)?;
         let is_old = tagged(&body, 0).is_none();
-        let [serial, _, issuer, _, subject, ..] = body[usize::from(!is_old)..] else {
+        let [serial, _, issuer, validity, subject, ..] = body[usize::from(!is_old)..] else {
             return Err(Tag::Sequence.length_error().into());
         };
         let extensions = match tagged(&body, 3) {
@@ -43,6 +47,7 @@ impl<'a> Fields<'a> {
             is_old,
             serial: serial.value(),
             issuer: issuer.value(),
+            validity,
             subject: subject.value(),
             extensions: extensions.into_iter().map(Extension::new).collect::<Result<_, _>>()?,
         })
@@ -95,6 +100,7 @@ impl<'a> Extension<'a> {
             _ => return Err(Tag::Sequence.length_error().into()),
         };
         Ok(Extension {
+            encoded,
             id: id.value(),
             is_critical,
             value: value.value(),

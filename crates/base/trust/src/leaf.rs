@@ -4,17 +4,16 @@ use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
 use webpki::{ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter};
 use x509_cert::der::oid::ObjectIdentifier;
-use x509_cert::der::oid::db::rfc5280::{ANY_EXTENDED_KEY_USAGE, ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH};
-use x509_cert::der::{self, Decode};
-use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{ExtendedKeyUsage, SubjectAltName};
-use x509_cert::{Certificate, TbsCertificate};
+use x509_cert::der::oid::db::rfc5280::{
+    ANY_EXTENDED_KEY_USAGE, ID_CE_EXT_KEY_USAGE, ID_CE_SUBJECT_ALT_NAME, ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH,
+};
+use x509_cert::time::Validity;
 
-use crate::subject;
+use crate::fields::{DNS_NAME_TAG, Fields, tagged};
+use crate::subject::{COMMON_NAME, Subject};
 
 #[expect(deprecated, reason = "only the library can construct its successor")]
 pub(crate) const WRONG_PURPOSE: webpki::Error = webpki::Error::RequiredEkuNotFound;
-pub(crate) const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 
 /// The side of a connection that a certificate identifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,34 +41,22 @@ impl ExtendedKeyUsageValidator for Role {
     }
 }
 
-pub(crate) struct Parsed(pub TbsCertificate);
-
-impl Parsed {
-    pub fn new(certificate: &[u8]) -> der::Result<Parsed> {
-        Ok(Parsed(Certificate::from_der(certificate)?.tbs_certificate().clone()))
-    }
-
-    /// The subject's attributes of one type, the most specific last. `None` stands for a value that is not text.
-    pub fn attributes(&self, id: ObjectIdentifier) -> impl Iterator<Item = Option<String>> {
-        let all = self.0.subject().iter();
-        all.filter(move |attribute| attribute.oid == id)
-            .map(|attribute| subject::text(&attribute.value))
-    }
-
+impl Fields<'_> {
     /// Whether the common name stands for this DNS name. As in Java, only the last common name counts, and only if no
     /// alternative name is a DNS name.
     pub fn has_common_name(&self, host: &str) -> bool {
-        let Ok(names) = self.0.get_extension::<SubjectAltName>() else {
+        let (Ok(names), Ok(subject)) = (self.list(ID_CE_SUBJECT_ALT_NAME), Subject::parse(self.subject)) else {
             return false;
         };
-        let mut names = names.iter().flat_map(|(_, names)| &names.0);
-        let common = self.attributes(COMMON_NAME).last().flatten();
-        !names.any(|name| matches!(name, GeneralName::DnsName(_))) && common.is_some_and(|name| matches(&name, host))
+        let common = subject.texts(COMMON_NAME).last().flatten();
+        tagged(&names, DNS_NAME_TAG).is_none() && common.is_some_and(|name| matches(&name, host))
     }
 
     /// Checks the validity and the extended key usage, which the library does only for a certificate in a chain.
-    pub fn check(&self, role: Role, now: UnixTime) -> Result<(), CertificateError> {
-        let (time, validity) = (now, self.0.validity());
+    pub fn check_alone(&self, role: Role, time: UnixTime) -> Result<(), CertificateError> {
+        let (Ok(validity), Ok(listed)) = (self.validity.decode_as::<Validity>(), self.list(ID_CE_EXT_KEY_USAGE)) else {
+            return Err(CertificateError::BadEncoding);
+        };
         let [not_before, not_after] =
             [validity.not_before, validity.not_after].map(|end| UnixTime::since_unix_epoch(end.to_unix_duration()));
         if time < not_before {
@@ -78,10 +65,8 @@ impl Parsed {
         if time > not_after {
             return Err(CertificateError::ExpiredContext { time, not_after });
         }
-        let Ok(listed) = self.0.get_extension::<ExtendedKeyUsage>() else {
-            return Err(CertificateError::BadEncoding);
-        };
-        let is_allowed = listed.is_none_or(|(_, listed)| role.purposes().iter().any(|one| listed.0.contains(one)));
+        let is_listed = |purpose: &ObjectIdentifier| listed.contains(&purpose.into());
+        let is_allowed = self.extension(ID_CE_EXT_KEY_USAGE).is_none() || role.purposes().iter().any(is_listed);
         is_allowed.then_some(()).ok_or(CertificateError::InvalidPurpose)
     }
 }

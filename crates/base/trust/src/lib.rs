@@ -38,9 +38,9 @@ use rustls::{
 };
 
 use self::fields::Fields;
-use self::leaf::{Parsed, Role};
+use self::leaf::Role;
 use self::stand_in::StandIn;
-pub use self::subject::{java_name, rfc_4514_name};
+pub use self::subject::Subject;
 pub use self::warning::{print_warnings_with, warn_once};
 
 /// The contents of a truststore. As in Java, a certificate that may not sign others identifies only its own holder.
@@ -155,11 +155,8 @@ impl Trust {
         let Err(refusal) = strict.and_then(|()| check_name(peer.own, name)) else {
             return Ok(());
         };
-        let Ok(own) = Parsed::new(peer.own) else {
-            return Err(refusal);
-        };
         let host = match name {
-            Some(ServerName::DnsName(host)) => Some(host.as_ref()).filter(|host| own.has_common_name(host)),
+            Some(ServerName::DnsName(host)) => Some(host.as_ref()).filter(|host| fields.has_common_name(host)),
             _ => None,
         };
         let is_pinned = self.authorities.contains(peer.own) || self.peers.contains(peer.own);
@@ -172,7 +169,7 @@ impl Trust {
         if !is_exception {
             return Err(refusal);
         }
-        own.check(peer.role, peer.now)?;
+        fields.check_alone(peer.role, peer.now)?;
         let stand_in = StandIn::new(peer.own, host).map_err(|_| CertificateError::BadEncoding)?;
         // Parsing refuses unknown critical extensions.
         ParsedCertificate::try_from(&stand_in.der)?;
@@ -293,9 +290,7 @@ fn warn(certificate: &[u8], problem: &str) {
 
 /// Names a certificate in a message.
 fn describe(certificate: &[u8]) -> String {
-    let subject = Parsed::new(certificate)
-        .ok()
-        .and_then(|parsed| java_name(parsed.0.subject()));
+    let subject = Subject::of(certificate).map(|subject| subject.java_name());
     match subject.filter(|subject| !subject.is_empty()) {
         Some(subject) => format!("the certificate of {:.200}", subject.escape_debug().to_string()),
         None => "a certificate".to_owned(),

@@ -12,11 +12,10 @@ use x509_cert::ext::pkix::constraints::name::GeneralSubtrees;
 use x509_cert::ext::pkix::name::GeneralName;
 
 use crate::chain::{Flaw, require};
-use crate::fields::{Fields, tagged};
-use crate::leaf::{COMMON_NAME, Parsed};
+use crate::fields::{DNS_NAME_TAG, Fields, tagged};
+use crate::subject::{COMMON_NAME, Subject};
 
 const EMAIL_ADDRESS: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.1");
-const DNS_NAME_TAG: u32 = 2;
 const IP_ADDRESS_TAG: u32 = 7;
 
 /// Texts are in lower case.
@@ -45,8 +44,8 @@ pub(crate) fn check(issuer: &Fields<'_>, below: &Fields<'_>) -> Result<(), Flaw>
 
 fn in_subject(certificate: &Fields<'_>) -> Result<Vec<Name>, Flaw> {
     let alternatives = certificate.list(ID_CE_SUBJECT_ALT_NAME)?;
-    let parsed = Parsed::new(certificate.der)?;
-    let texts = |id| parsed.attributes(id).flatten().map(|text| text.to_ascii_lowercase());
+    let subject = Subject::parse(certificate.subject)?;
+    let texts = |id| subject.texts(id).flatten().map(|text| text.to_ascii_lowercase());
     let mut names = Vec::new();
     if alternatives.is_empty() {
         names.extend(texts(EMAIL_ADDRESS).map(Name::Email));

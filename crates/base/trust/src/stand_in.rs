@@ -8,15 +8,13 @@ use rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm as Algorithm,
 };
 use x509_cert::Version;
-use x509_cert::der::asn1::{AnyRef, Ia5String, OctetString};
+use x509_cert::der::asn1::{AnyRef, OctetString};
 use x509_cert::der::oid::AssociatedOid;
 use x509_cert::der::{self, Decode, Encode, TagNumber, Tagged};
-use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::{BasicConstraints, SubjectAltName};
-use x509_cert::ext::{Extension, Extensions};
 
-use crate::fields::{elements, first};
-use crate::leaf::Parsed;
+use crate::fields::{DNS_NAME_TAG, Fields, elements, first};
 
 #[derive(Debug)]
 pub(crate) struct StandIn {
@@ -30,23 +28,17 @@ pub(crate) struct StandIn {
 impl StandIn {
     /// `host` joins the alternative names, so that the name constraints of the CAs apply to it.
     pub fn new(real: &[u8], host: Option<&str>) -> der::Result<StandIn> {
-        let Parsed(body) = Parsed::new(real)?;
-        let names = body.get_extension::<SubjectAltName>()?;
-        let mut extensions = body.extensions().cloned().unwrap_or_default();
-        extensions.retain(|extension| extension.extn_id != BasicConstraints::OID);
-        if let Some(host) = host {
-            let mut names = names.map(|(_, names)| names).unwrap_or_default();
-            names.0.push(GeneralName::DnsName(Ia5String::new(host)?));
-            extensions.retain(|extension| extension.extn_id != SubjectAltName::OID);
-            extensions.push(Extension {
-                extn_id: SubjectAltName::OID,
-                critical: false,
-                extn_value: OctetString::new(names.to_der()?)?,
-            });
-        }
+        let fields = Fields::new(real)?;
+        let names = host.map(|host| names_with(&fields, host)).transpose()?;
+        let is_dropped =
+            |id| id == BasicConstraints::OID.as_bytes() || names.is_some() && id == SubjectAltName::OID.as_bytes();
+        let kept = fields.extensions.iter().filter(|extension| !is_dropped(extension.id));
+        let mut extensions: Vec<_> = kept.map(|extension| extension.encoded).collect();
+        extensions.extend(names.as_deref().map(AnyRef::from_der).transpose()?);
+
         let whole = AnyRef::from_der(real)?;
         let signed = first(whole)?;
-        let replacement = as_version_3(signed, &extensions)?;
+        let replacement = as_version_3(signed, extensions)?;
         let mut certificate = elements(whole)?;
         certificate[0] = AnyRef::from_der(&replacement)?;
         Ok(StandIn {
@@ -65,12 +57,31 @@ impl StandIn {
     }
 }
 
+/// An extension with the certificate's alternative names and `host`.
+fn names_with(certificate: &Fields<'_>, host: &str) -> der::Result<Vec<u8>> {
+    let mut names = certificate.list(SubjectAltName::OID)?;
+    names.push(AnyRef::new(
+        TagNumber(DNS_NAME_TAG).context_specific(false),
+        host.as_bytes(),
+    )?);
+    let extension = Extension {
+        extn_id: SubjectAltName::OID,
+        critical: false,
+        extn_value: OctetString::new(names.to_der()?)?,
+    };
+    extension.to_der()
+}
+
 /// The signed part of a certificate, with version 3 and other extensions.
-fn as_version_3(signed: AnyRef<'_>, extensions: &Extensions) -> der::Result<Vec<u8>> {
+fn as_version_3(signed: AnyRef<'_>, extensions: Vec<AnyRef<'_>>) -> der::Result<Vec<u8>> {
     let [version_tag, extensions_tag] = [0, 3].map(|number| TagNumber(number).context_specific(true));
     let (version, encoded) = (Version::V3.to_der()?, extensions.to_der()?);
     let mut fields = elements(signed)?;
-    fields.retain(|field| ![version_tag, extensions_tag].contains(&field.tag()));
+    // A misplaced or repeated field stays, so that the library refuses the stand-in.
+    if fields.first().is_some_and(|field| field.tag() == version_tag) {
+        fields.remove(0);
+    }
+    fields.pop_if(|field| field.tag() == extensions_tag);
     fields.insert(0, AnyRef::new(version_tag, &version)?);
     if !extensions.is_empty() {
         fields.push(AnyRef::new(extensions_tag, &encoded)?);

@@ -1,52 +1,123 @@
-//! Formats a certificate's subject in the two ways that ACLs may spell it.
+//! Reads a certificate's subject, and formats it in the two ways that ACLs may spell it.
+//!
+//! The certificate library refuses valid subjects, such as those with large OIDs or a UniversalString.
 
 use x509_cert::attr::AttributeTypeAndValue;
-use x509_cert::der::{Any, Encode, Tag, Tagged};
-use x509_cert::name::Name;
+use x509_cert::der::asn1::AnyRef;
+use x509_cert::der::oid::ObjectIdentifier;
+use x509_cert::der::{self, Decode, Tag, Tagged};
 
-/// The subject as Java's `X500Principal.getName()` prints it, in a variant of RFC 2253. Kafka's ACLs use this form.
-pub fn java_name(subject: &Name) -> Option<String> {
-    join(subject, java_attribute)
+use crate::fields::{Fields, elements};
+
+pub(crate) const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
+
+/// The relative distinguished names, the most specific last.
+pub struct Subject<'a>(Vec<Vec<Attribute<'a>>>);
+
+struct Attribute<'a> {
+    oid: String,
+    encoded_oid: &'a [u8],
+    /// With its tag and length.
+    value: &'a [u8],
 }
 
-/// The subject in RFC 4514 form. The spelling must never change, or a stored DENY would stop matching.
-pub fn rfc_4514_name(subject: &Name) -> Option<String> {
-    join(subject, rfc_4514_attribute)
-}
-
-fn join(subject: &Name, attribute: fn(&AttributeTypeAndValue) -> Option<String>) -> Option<String> {
-    let mut parts = Vec::new();
-    for part in subject.iter_rdn() {
-        let attributes: Option<Vec<String>> = part.iter().map(attribute).collect();
-        parts.push(attributes?.join("+"));
+impl<'a> Subject<'a> {
+    /// `None` if the subject is malformed. The certificate's other fields are not decoded.
+    pub fn of(certificate: &'a [u8]) -> Option<Subject<'a>> {
+        Subject::parse(Fields::new(certificate).ok()?.subject).ok()
     }
-    parts.reverse();
-    Some(parts.join(","))
-}
 
-fn java_attribute(attribute: &AttributeTypeAndValue) -> Option<String> {
-    let oid = attribute.oid.to_string();
-    let keyword = keyword(&oid);
-    if let (Some(keyword), Some(text)) = (keyword, text(&attribute.value)) {
-        return Some(format!("{keyword}={}", escape(&text)));
+    pub(crate) fn parse(content: &'a [u8]) -> der::Result<Subject<'a>> {
+        let part = |set: AnyRef<'a>| {
+            set.tag().assert_eq(Tag::Set)?;
+            let mut attributes = elements(set)?;
+            // This is the order of DER, which not every CA keeps.
+            attributes.sort_by_key(|attribute| (attribute.value().len(), attribute.value()));
+            attributes.into_iter().map(Attribute::parse).collect()
+        };
+        let parts = elements(AnyRef::new(Tag::Sequence, content)?)?;
+        parts.into_iter().map(part).collect::<Result<_, _>>().map(Subject)
     }
-    Some(format!("{}=#{}", keyword.unwrap_or(&oid), hex(&attribute.value)?))
+
+    /// As Java's `X500Principal.getName()` prints it, in a variant of RFC 2253. Kafka's ACLs use this form.
+    pub fn java_name(&self) -> String {
+        self.join(Attribute::as_in_java)
+    }
+
+    /// The spelling must never change, or a stored DENY would stop matching.
+    pub fn rfc_4514_name(&self) -> String {
+        self.join(Attribute::as_in_rfc_4514)
+    }
+
+    /// The attributes of one type, the most specific last. `None` stands for a value that is not text.
+    pub(crate) fn texts(&self, id: ObjectIdentifier) -> impl Iterator<Item = Option<String>> {
+        let (all, id) = (self.0.iter().flatten(), id.to_string());
+        all.filter(move |attribute| attribute.oid == id)
+            .map(|attribute| text(attribute.value))
+    }
+
+    fn join(&self, print: fn(&Attribute<'a>) -> String) -> String {
+        let parts = self.0.iter().rev();
+        let parts = parts.map(|part| part.iter().map(print).collect::<Vec<_>>().join("+"));
+        parts.collect::<Vec<_>>().join(",")
+    }
 }
 
-/// The certificate library escapes the value, but its choice of names varies between releases.
-fn rfc_4514_attribute(attribute: &AttributeTypeAndValue) -> Option<String> {
-    let oid = oid_names::ObjectIdentifier::from_bytes(attribute.oid.as_bytes()).ok();
-    let name = oid.and_then(|oid| oid_names::db::DB.find_names_for_oid(oid).min_by_key(|name| name.len()));
-    let printed = attribute.to_string();
-    let (_, value) = printed.split_once('=')?;
-    Some(match name {
-        Some(name) if !value.starts_with('#') => format!("{}={value}", name.to_ascii_uppercase()),
-        _ => format!("{}=#{}", attribute.oid, hex(&attribute.value)?),
-    })
+impl<'a> Attribute<'a> {
+    fn parse(sequence: AnyRef<'a>) -> der::Result<Attribute<'a>> {
+        sequence.tag().assert_eq(Tag::Sequence)?;
+        let (oid, value) = AnyRef::from_der_partial(sequence.value())?;
+        oid.tag().assert_eq(Tag::ObjectIdentifier)?;
+        Ok(Attribute {
+            oid: dotted(oid.value()).ok_or(Tag::ObjectIdentifier.value_error())?,
+            encoded_oid: oid.value(),
+            value,
+        })
+    }
+
+    fn as_in_java(&self) -> String {
+        match (keyword(&self.oid), text(self.value)) {
+            (Some(keyword), Some(text)) => format!("{keyword}={}", escape(&text)),
+            (keyword, _) => self.in_hex(keyword.unwrap_or(&self.oid)),
+        }
+    }
+
+    fn as_in_rfc_4514(&self) -> String {
+        let oid = oid_names::ObjectIdentifier::from_bytes(self.encoded_oid).ok();
+        let name = oid.and_then(|oid| oid_names::db::DB.find_names_for_oid(oid).min_by_key(|name| name.len()));
+        match name.zip(rfc_4514_text(self.value)) {
+            Some((name, text)) => format!("{}={text}", name.to_ascii_uppercase()),
+            None => self.in_hex(&self.oid),
+        }
+    }
+
+    fn in_hex(&self, name: &str) -> String {
+        let hex: String = self.value.iter().map(|byte| format!("{byte:02x}")).collect();
+        format!("{name}=#{hex}")
+    }
 }
 
-fn hex(value: &Any) -> Option<String> {
-    Some(value.to_der().ok()?.iter().map(|byte| format!("{byte:02x}")).collect())
+/// An encoded OID as text. `None` if it is malformed, or if a number has more than a UUID's 128 bits.
+fn dotted(encoded: &[u8]) -> Option<String> {
+    let mut numbers = encoded.split_inclusive(|byte| byte & 0x80 == 0).map(|digits| {
+        let is_valid = digits.first() != Some(&0x80) && digits.last()? & 0x80 == 0;
+        let add = |sum: u128, digit: &u8| sum.checked_mul(128)?.checked_add((digit & 0x7f).into());
+        digits.iter().try_fold(0, add).filter(|_| is_valid)
+    });
+    // The first number holds two arcs.
+    let first = numbers.next()??;
+    let root = (first / 40).min(2);
+    let arcs = [Some(root), Some(first - 40 * root)].into_iter().chain(numbers);
+    let arcs: Option<Vec<_>> = arcs.map(|arc| Some(arc?.to_string())).collect();
+    Some(arcs?.join("."))
+}
+
+/// The certificate library escapes the value, but its names for the attributes vary between releases.
+fn rfc_4514_text(value: &[u8]) -> Option<String> {
+    let (oid, value) = (COMMON_NAME, AnyRef::from_der(value).ok()?.into());
+    let printed = AttributeTypeAndValue { oid, value }.to_string();
+    let (_, text) = printed.split_once('=')?;
+    (!text.starts_with('#')).then(|| text.to_owned())
 }
 
 /// RFC 2253 names only these attributes.
@@ -66,7 +137,8 @@ fn keyword(oid: &str) -> Option<&'static str> {
 }
 
 /// `None` for other types and for malformed text. Lossy decoding would give different subjects the same name.
-pub(crate) fn text(value: &Any) -> Option<String> {
+fn text(value: &[u8]) -> Option<String> {
+    let value = AnyRef::from_der(value).ok()?;
     let bytes = value.value();
     match value.tag() {
         Tag::Utf8String | Tag::PrintableString | Tag::Ia5String => String::from_utf8(bytes.to_vec()).ok(),
@@ -97,7 +169,16 @@ fn escape(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use x509_cert::der::EncodeValue;
+    use x509_cert::name::Name;
+
     use super::*;
+
+    fn encode(subject: &str) -> Vec<u8> {
+        let mut content = Vec::new();
+        subject.parse::<Name>().unwrap().encode_value(&mut content).unwrap();
+        content
+    }
 
     /// The expected strings are the output of Java 25.
     #[test]
@@ -119,7 +200,11 @@ mod tests {
             ("CN=#1e04004700f6", "CN=Gö"),
             ("CN=#12023432", "CN=#12023432"),
         ] {
-            assert_eq!(java_name(&subject.parse().unwrap()).unwrap(), expected, "{subject}");
+            assert_eq!(
+                Subject::parse(&encode(subject)).unwrap().java_name(),
+                expected,
+                "{subject}"
+            );
         }
     }
 
@@ -131,7 +216,33 @@ mod tests {
             "1.2.840.113549.1.9.2=#0c0161,1.3.6.1.5.5.7.9.3=#130146",
             "2.5.4.3=#1e04004700f6",
         ] {
-            assert_eq!(rfc_4514_name(&subject.parse().unwrap()).unwrap(), subject);
+            assert_eq!(Subject::parse(&encode(subject)).unwrap().rfc_4514_name(), subject);
+        }
+    }
+
+    #[test]
+    fn a_subject_may_have_any_oid_and_any_type_of_string() {
+        let wrap = |tag: u8, content: &[u8]| [&[tag, content.len() as u8], content].concat();
+        let name = |oid: &[u8], value: &[u8]| {
+            let content = wrap(0x31, &wrap(0x30, &[&wrap(6, oid), value].concat()));
+            Subject::parse(&content).ok().map(|subject| subject.java_name())
+        };
+        let universal = name(&[0x55, 4, 3], &[0x1c, 4, 0, 0, 0, b'a']);
+        assert_eq!(universal.unwrap(), "CN=#1c0400000061");
+        let uuid = |first: u8| [&[0x69, first][..], &[0xff; 17], &[0x7f]].concat();
+        for (oid, expected) in [
+            (vec![0x88, 0x37, 1], Some("2.999.1".to_owned())),
+            (vec![0x2a, 0x90, 0x80, 0x80, 0x80, 0], Some("1.2.4294967296".to_owned())),
+            (uuid(0x83), Some(format!("2.25.{}", u128::MAX))),
+            (uuid(0x84), None),
+            (vec![0x55, 4, 0x80, 3], None),
+            (vec![0x55, 4, 0x83], None),
+            (vec![], None),
+        ] {
+            assert_eq!(
+                name(&oid, &[0x0c, 1, b'a']),
+                expected.map(|oid| format!("{oid}=#0c0161"))
+            );
         }
     }
 }
