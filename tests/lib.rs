@@ -6,6 +6,10 @@ pub mod slow_link;
 
 use std::io::Write;
 
+// Cargo.toml lists these crates only to enable their features.
+use num_traits as _;
+use rustix as _;
+
 /// Says that the current test cannot run here, and adds the test to the file `TEST_SKIPS`, which `scripts/test` counts.
 ///
 /// # Panics
