@@ -18,7 +18,7 @@ const BATCHES: u32 = 500;
 /// Counted: 116.
 const ALLOCATIONS_MAX: f64 = 200.0;
 /// Counted: 3, and 5 on a starved machine.
-const WAITS_MAX: f64 = 12.0;
+const WAITS_MAX: f64 = 10.0;
 /// Counted: 24 to 26.
 const SYSTEM_CALLS_MAX: f64 = 45.0;
 

@@ -172,6 +172,11 @@ mod tests {
     }
 
     #[test]
+    fn a_small_frame_is_written_without_a_content_size() {
+        assert_eq!(super::super::lz4(b"klamm").unwrap()[MAGIC.len()], INDEPENDENT);
+    }
+
+    #[test]
     fn a_frame_needs_no_end_mark_but_whole_blocks() {
         let content = b"klamm".repeat(20_000);
         for size in [BlockSize::Max64KB, BlockSize::Max4MB] {
