@@ -1,4 +1,4 @@
-//! Reads a certificate's subject, and formats it in the two ways that ACLs may spell it.
+//! Reads a certificate's subject, and prints the subject in the two forms that ACLs use: Java's and RFC 4514's.
 //!
 //! The certificate library refuses valid subjects, such as those with large OIDs or a UniversalString.
 
