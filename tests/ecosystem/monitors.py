@@ -15,7 +15,7 @@ from harness import WITHOUT_PROXY, Cluster, free_ports, until
 from share_workers import HERE as CLIENTS
 from share_workers import Queue
 
-PACKAGES = {"kminion": "github.com/cloudhut/kminion/v2", "Burrow": "github.com/linkedin/Burrow"}
+PACKAGES = {"kminion": "github.com/redpanda-data/kminion/v2", "Burrow": "github.com/linkedin/Burrow"}
 BURROW = """
 [logging]
 level = "warn"
