@@ -49,7 +49,7 @@ impl Fields<'_> {
             return false;
         };
         let common = subject.texts(COMMON_NAME).last().flatten();
-        tagged(&names, DNS_NAME_TAG).is_none() && common.is_some_and(|name| matches(&name, host))
+        tagged(&names, DNS_NAME_TAG).is_none() && common.is_some_and(|name| matches(name, host))
     }
 
     /// Checks the validity and the extended key usage, which the library does only for a certificate in a chain.

@@ -45,7 +45,7 @@ pub(crate) fn check(issuer: &Fields<'_>, below: &Fields<'_>) -> Result<(), Flaw>
 fn in_subject(certificate: &Fields<'_>) -> Result<Vec<Name>, Flaw> {
     let alternatives = certificate.list(ID_CE_SUBJECT_ALT_NAME)?;
     let subject = Subject::parse(certificate.subject)?;
-    let texts = |id| subject.texts(id).flatten().map(|text| text.to_ascii_lowercase());
+    let texts = |id| subject.texts(id).flatten().map(str::to_ascii_lowercase);
     let mut names = Vec::new();
     if alternatives.is_empty() {
         names.extend(texts(EMAIL_ADDRESS).map(Name::Email));

@@ -5,20 +5,31 @@
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::der::asn1::AnyRef;
 use x509_cert::der::oid::ObjectIdentifier;
-use x509_cert::der::{self, Decode, Tag, Tagged};
+use x509_cert::der::{self, Decode, Length, Tag, Tagged};
 
 use crate::fields::{Fields, elements};
 
 pub(crate) const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 
-/// The relative distinguished names, the most specific last.
+const UTF8_STRING: u8 = 0x0c;
+const BMP_STRING: u8 = 0x1e;
+/// Java reads a PrintableString, a TeletexString, an IA5String and a GeneralString as Latin-1.
+const LATIN_1_STRINGS: [u8; 4] = [0x13, 0x14, 0x16, 0x1b];
+/// A tag with these bits continues in the next byte.
+const LONG_TAG: u8 = 0x1f;
+
+/// The relative distinguished names, the most specific last. Their attributes keep the certificate's order.
 pub struct Subject<'a>(Vec<Vec<Attribute<'a>>>);
 
 struct Attribute<'a> {
+    /// The OID and the value.
+    encoded: &'a [u8],
     oid: String,
     encoded_oid: &'a [u8],
     /// With its tag and length.
     value: &'a [u8],
+    /// `None` for a value that is not text.
+    text: Option<String>,
 }
 
 impl<'a> Subject<'a> {
@@ -30,10 +41,7 @@ impl<'a> Subject<'a> {
     pub(crate) fn parse(content: &'a [u8]) -> der::Result<Subject<'a>> {
         let part = |set: AnyRef<'a>| {
             set.tag().assert_eq(Tag::Set)?;
-            let mut attributes = elements(set)?;
-            // This is the order of DER, which not every CA keeps.
-            attributes.sort_by_key(|attribute| (attribute.value().len(), attribute.value()));
-            attributes.into_iter().map(Attribute::parse).collect()
+            elements(set)?.into_iter().map(Attribute::parse).collect()
         };
         let parts = elements(AnyRef::new(Tag::Sequence, content)?)?;
         parts.into_iter().map(part).collect::<Result<_, _>>().map(Subject)
@@ -41,24 +49,29 @@ impl<'a> Subject<'a> {
 
     /// As Java's `X500Principal.getName()` prints it, in a variant of RFC 2253. Kafka's ACLs use this form.
     pub fn java_name(&self) -> String {
-        self.join(Attribute::as_in_java)
+        self.join(|part| part.iter().map(Attribute::as_in_java).collect())
     }
 
     /// The spelling must never change, or a stored DENY would stop matching.
     pub fn rfc_4514_name(&self) -> String {
-        self.join(Attribute::as_in_rfc_4514)
+        self.join(|part| {
+            let mut attributes: Vec<_> = part.iter().collect();
+            // This is the order of DER, which neither Java nor every CA keeps.
+            attributes.sort_by_key(|attribute| (attribute.encoded.len(), attribute.encoded));
+            attributes.into_iter().map(Attribute::as_in_rfc_4514).collect()
+        })
     }
 
     /// The attributes of one type, the most specific last. `None` stands for a value that is not text.
-    pub(crate) fn texts(&self, id: ObjectIdentifier) -> impl Iterator<Item = Option<String>> {
-        let (all, id) = (self.0.iter().flatten(), id.to_string());
-        all.filter(move |attribute| attribute.oid == id)
-            .map(|attribute| text(attribute.value))
+    pub(crate) fn texts(&self, id: ObjectIdentifier) -> impl Iterator<Item = Option<&str>> {
+        // Within one relative name, Java prefers the first attribute.
+        let all = self.0.iter().flat_map(|part| part.iter().rev());
+        all.filter(move |attribute| attribute.encoded_oid == id.as_bytes())
+            .map(|attribute| attribute.text.as_deref())
     }
 
-    fn join(&self, print: fn(&Attribute<'a>) -> String) -> String {
-        let parts = self.0.iter().rev();
-        let parts = parts.map(|part| part.iter().map(print).collect::<Vec<_>>().join("+"));
+    fn join(&self, print: fn(&[Attribute<'a>]) -> Vec<String>) -> String {
+        let parts = self.0.iter().rev().map(|part| print(part).join("+"));
         parts.collect::<Vec<_>>().join(",")
     }
 }
@@ -66,18 +79,27 @@ impl<'a> Subject<'a> {
 impl<'a> Attribute<'a> {
     fn parse(sequence: AnyRef<'a>) -> der::Result<Attribute<'a>> {
         sequence.tag().assert_eq(Tag::Sequence)?;
-        let (oid, value) = AnyRef::from_der_partial(sequence.value())?;
-        oid.tag().assert_eq(Tag::ObjectIdentifier)?;
+        let (encoded_oid, value) = AnyRef::from_der_partial(sequence.value())?;
+        encoded_oid.tag().assert_eq(Tag::ObjectIdentifier)?;
+        let oid = dotted(encoded_oid.value()).ok_or(Tag::ObjectIdentifier.value_error())?;
+        let (tag, content) = split_value(value).ok_or(Tag::Sequence.value_error())?;
+        let text = decode(tag, content);
+        // Java prints U+FFFD here, and so gives different subjects one name. Any other name would escape a DENY.
+        if text.is_none() && matches!(tag, UTF8_STRING | BMP_STRING) && keyword(&oid).is_some() {
+            return Err(Tag::Sequence.value_error().into());
+        }
         Ok(Attribute {
-            oid: dotted(oid.value()).ok_or(Tag::ObjectIdentifier.value_error())?,
-            encoded_oid: oid.value(),
+            encoded: sequence.value(),
+            oid,
+            encoded_oid: encoded_oid.value(),
             value,
+            text,
         })
     }
 
     fn as_in_java(&self) -> String {
-        match (keyword(&self.oid), text(self.value)) {
-            (Some(keyword), Some(text)) => format!("{keyword}={}", escape(&text)),
+        match (keyword(&self.oid), &self.text) {
+            (Some(keyword), Some(text)) => format!("{keyword}={}", escape(text)),
             (keyword, _) => self.in_hex(keyword.unwrap_or(&self.oid)),
         }
     }
@@ -136,17 +158,23 @@ fn keyword(oid: &str) -> Option<&'static str> {
     })
 }
 
-/// `None` for other types and for malformed text. Lossy decoding would give different subjects the same name.
-fn text(value: &[u8]) -> Option<String> {
-    let value = AnyRef::from_der(value).ok()?;
-    let bytes = value.value();
-    match value.tag() {
-        Tag::Utf8String | Tag::PrintableString | Tag::Ia5String => String::from_utf8(bytes.to_vec()).ok(),
-        Tag::TeletexString => Some(bytes.iter().copied().map(char::from).collect()),
-        Tag::BmpString => {
-            let units = bytes.chunks(2).map(|pair| pair.try_into().ok().map(u16::from_be_bytes));
-            String::from_utf16(&units.collect::<Option<Vec<u16>>>()?).ok()
-        }
+/// The tag and the content. `None` unless the bytes are exactly one value in DER, with a tag of one byte.
+fn split_value(value: &[u8]) -> Option<(u8, &[u8])> {
+    let (&tag, rest) = value.split_first()?;
+    let (length, content) = Length::from_der_partial(rest).ok()?;
+    (tag & LONG_TAG != LONG_TAG && Length::try_from(content.len()) == Ok(length)).then_some((tag, content))
+}
+
+/// `None` for malformed text, and for the types that Java prints in hexadecimal.
+fn decode(tag: u8, content: &[u8]) -> Option<String> {
+    match tag {
+        UTF8_STRING => String::from_utf8(content.to_vec()).ok(),
+        // A BMPString has no surrogate pairs.
+        BMP_STRING => content
+            .chunks(2)
+            .map(|pair| char::from_u32(u16::from_be_bytes(pair.try_into().ok()?).into()))
+            .collect(),
+        _ if LATIN_1_STRINGS.contains(&tag) => Some(content.iter().copied().map(char::from).collect()),
         _ => None,
     }
 }
@@ -173,6 +201,7 @@ mod tests {
     use x509_cert::name::Name;
 
     use super::*;
+    use crate::tests::wrap;
 
     fn encode(subject: &str) -> Vec<u8> {
         let mut content = Vec::new();
@@ -198,6 +227,8 @@ mod tests {
             ("CN=#0c044772c3b6", "CN=Grö"),
             ("CN=#140247f6", "CN=Gö"),
             ("CN=#1e04004700f6", "CN=Gö"),
+            ("CN=#130347c3b6", "CN=GÃ¶"),
+            ("CN=#1b0161", "CN=a"),
             ("CN=#12023432", "CN=#12023432"),
         ] {
             assert_eq!(
@@ -222,7 +253,6 @@ mod tests {
 
     #[test]
     fn a_subject_may_have_any_oid_and_any_type_of_string() {
-        let wrap = |tag: u8, content: &[u8]| [&[tag, content.len() as u8], content].concat();
         let name = |oid: &[u8], value: &[u8]| {
             let content = wrap(0x31, &wrap(0x30, &[&wrap(6, oid), value].concat()));
             Subject::parse(&content).ok().map(|subject| subject.java_name())

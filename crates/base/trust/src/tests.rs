@@ -1,6 +1,9 @@
 //! Real handshakes with each kind of certificate, in both roles and both TLS versions.
 
 mod beside_java;
+mod subjects;
+
+use std::process::Command;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa,
@@ -19,6 +22,27 @@ const HOST: &str = "kafka-1.example.com";
 #[expect(deprecated, reason = "the product uses this provider too")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// Runs a program with these files as its arguments, and returns its output. `None` if there is no JDK.
+fn ask_java(program: &str, files: impl IntoIterator<Item = Vec<u8>>) -> Option<String> {
+    Command::new("javac").arg("--version").output().ok()?;
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("Main.java"), program).unwrap();
+    let mut java = Command::new("java");
+    java.current_dir(folder.path()).args(["-XX:+UseSerialGC", "Main.java"]);
+    for (number, bytes) in files.into_iter().enumerate() {
+        std::fs::write(folder.path().join(number.to_string()), bytes).unwrap();
+        java.arg(number.to_string());
+    }
+    let output = java.output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Some(String::from_utf8(output.stdout).unwrap())
+}
+
+/// Encodes a short value with any tag.
+pub(crate) fn wrap(tag: u8, content: &[u8]) -> Vec<u8> {
+    [&[tag, content.len() as u8], content].concat()
 }
 
 /// A certificate with its key and its issuers.

@@ -1,8 +1,6 @@
 //! Compares the verdicts on generated chains with Java's. Each variation appears at each place of a chain, and related
 //! variations of a CA and its peer appear in pairs.
 
-use std::process::Command;
-
 use rcgen::{CidrSubnet, DistinguishedName as Subject, DnValue, KeyIdMethod};
 
 use super::*;
@@ -196,6 +194,12 @@ impl Chain {
         self.certificates.last().unwrap()
     }
 
+    /// The input of `Verdicts.java`.
+    fn file(&self) -> Vec<u8> {
+        let certificates = [self.trusted()].into_iter().chain(&self.certificates);
+        certificates.flat_map(|certificate| certificate.to_vec()).collect()
+    }
+
     fn verdict(&self, role: Role) -> Result<(), Error> {
         let (own, issuers) = self.certificates.split_first().unwrap();
         let now = UnixTime::now();
@@ -243,25 +247,6 @@ fn table() -> Vec<Chain> {
     chains
 }
 
-/// One line for each chain. `None` if there is no JDK.
-fn ask_java(chains: &[Chain]) -> Option<String> {
-    Command::new("javac").arg("--version").output().ok()?;
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("Verdicts.java"), include_str!("Verdicts.java")).unwrap();
-    let mut java = Command::new("java");
-    java.current_dir(folder.path())
-        .args(["-XX:+UseSerialGC", "Verdicts.java"]);
-    for (number, chain) in chains.iter().enumerate() {
-        let certificates = [chain.trusted()].into_iter().chain(&chain.certificates);
-        let bytes: Vec<u8> = certificates.flat_map(|certificate| certificate.to_vec()).collect();
-        std::fs::write(folder.path().join(number.to_string()), bytes).unwrap();
-        java.arg(number.to_string());
-    }
-    let output = java.output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Some(String::from_utf8(output.stdout).unwrap())
-}
-
 #[test]
 fn no_chain_passes_that_java_refuses() {
     // `scripts/prove certificates` checks the whole table.
@@ -271,7 +256,7 @@ fn no_chain_passes_that_java_refuses() {
         5
     };
     let chains: Vec<Chain> = table().into_iter().step_by(step).collect();
-    let Some(verdicts) = ask_java(&chains) else {
+    let Some(verdicts) = ask_java(include_str!("Verdicts.java"), chains.iter().map(Chain::file)) else {
         klamm_tests::skip("comparing certificate chains with Java needs a JDK");
         return;
     };
