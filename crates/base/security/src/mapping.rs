@@ -13,6 +13,8 @@ use rule::Rule;
 
 const DEFAULT: &str = "DEFAULT";
 const TEXT_BYTES_MAX: usize = 16 << 10;
+/// A node that forwards a request sends both names with the client's address, in at most 8 KiB.
+const NAMES_BYTES_MAX: usize = 8000;
 
 /// A comma-separated list of `RULE:pattern/replacement/[LU]` and `DEFAULT`. The first match names the user.
 #[derive(Clone, Debug)]
@@ -36,38 +38,38 @@ pub enum MappingError {
     TooLong,
 }
 
-/// No rule matches a certificate's subject, or the subject is malformed.
+/// Why a certificate has no principal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub struct UnmappedSubject(Option<String>);
-
-impl fmt::Display for UnmappedSubject {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0 {
-            Some(subject) => write!(
-                f,
-                "no rule in ssl_principal_mapping_rules matches the subject {subject:?}"
-            ),
-            None => f.write_str("the certificate's subject is malformed"),
-        }
-    }
+pub enum UnmappedSubject {
+    #[error("no rule in ssl_principal_mapping_rules matches the subject {0:?}")]
+    NoRule(String),
+    #[error("the certificate's subject is malformed")]
+    Malformed,
+    #[error("the certificate's names have {0} bytes, and the limit is {NAMES_BYTES_MAX}")]
+    TooLong(usize),
 }
 
 impl PrincipalMapping {
     /// The principal of a certificate. Its alias is the subject in RFC 4514 form, which stored ACLs may use.
     ///
     /// # Errors
-    /// No rule matches, or the subject is malformed. Any substitute for the subject would escape a DENY.
+    /// No rule matches, or the subject is malformed or too long. Any substitute for the subject would escape a DENY.
     pub fn principal(&self, certificate: &CertificateDer<'_>) -> Result<Principal, UnmappedSubject> {
-        let subject = Subject::of(certificate).ok_or(UnmappedSubject(None))?;
+        let subject = Subject::of(certificate).ok_or(UnmappedSubject::Malformed)?;
         let name = self.map(subject.java_name())?;
-        Ok(Principal::user(name).with_alias(&subject.rfc_4514_name()))
+        let principal = Principal::user(name).with_alias(&subject.rfc_4514_name());
+        let bytes = principal.name().len() + principal.alias().map_or(0, str::len);
+        if bytes > NAMES_BYTES_MAX {
+            return Err(UnmappedSubject::TooLong(bytes));
+        }
+        Ok(principal)
     }
 
     fn map(&self, subject: String) -> Result<String, UnmappedSubject> {
         match self.rules.iter().find_map(|rule| rule.apply(&subject)) {
             Some(name) => Ok(name),
             None if self.has_default => Ok(subject),
-            None => Err(UnmappedSubject(Some(subject))),
+            None => Err(UnmappedSubject::NoRule(subject)),
         }
     }
 }
@@ -164,7 +166,7 @@ mod tests {
             assert_eq!(names.map(|name| principal.is_named(name)), [true, true, false]);
         }
         let unreadable = CertificateDer::from(vec![1, 2, 3]);
-        assert_eq!(mapping(DEFAULT).principal(&unreadable), Err(UnmappedSubject(None)));
+        assert_eq!(mapping(DEFAULT).principal(&unreadable), Err(UnmappedSubject::Malformed));
 
         // A full parser refuses each of these fields.
         params.serial_number = Some(vec![7; 30].into());
@@ -172,6 +174,14 @@ mod tests {
         params.custom_extensions.push(extension);
         let unusual = mapping(DEFAULT).principal(params.self_signed(&key).unwrap().der());
         assert!(unusual.unwrap().is_named("EMAIL=a@b,CN=alice"));
+
+        params.distinguished_name.push(DnType::CommonName, "a".repeat(4000));
+        let long = params.self_signed(&key).unwrap();
+        assert_eq!(
+            mapping(DEFAULT).principal(long.der()),
+            Err(UnmappedSubject::TooLong(8049))
+        );
+        assert!(mapping("RULE:.+/a/").principal(long.der()).is_ok());
     }
 
     #[test]
@@ -197,6 +207,19 @@ mod tests {
         let escapes = mapping(r"RULE:CN\=([\w.]+)\/\<\d/$1/");
         assert_eq!(escapes.map("CN=a.b/<1".to_owned()).unwrap(), "a.b");
         assert!(escapes.map("CN=ä.b/<1".to_owned()).is_err());
+        // The expected names are those of Kafka on Java 25.
+        for (pattern, subject, expected) in [
+            (r"([\p{Alpha}\p{Punct}]+)", "web$|-", Some("web$|-")),
+            (r"(\P{Punct}+).*", "web$", Some("web")),
+            (r"(.+?)\b.*", "jürgen", Some("j")),
+            (r"(.+?)\B.*", "jürgen", Some("jür")),
+            (r"\w\v(\w)", "a\nb", Some("b")),
+            (r"([a-z~~]+)", "a~b", Some("a~b")),
+            (r"(\p{L}+)", "a$", None),
+        ] {
+            let name = mapping(&format!("RULE:CN={pattern}/$1/")).map(format!("CN={subject}"));
+            assert_eq!(name.ok().as_deref(), expected, "{pattern}");
+        }
     }
 
     #[test]

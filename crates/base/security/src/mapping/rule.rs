@@ -92,12 +92,14 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// Rewrites common escapes that differ in Java: its shorthand classes are ASCII only, and `\<` is a literal.
+/// Rewrites the syntax that has another meaning in Java, whose shorthand classes and word boundaries are ASCII only.
 fn translate(pattern: &str) -> String {
     let (mut translated, mut characters) = (String::new(), pattern.chars());
     while let Some(character) = characters.next() {
         let escaped = if character == '\\' { characters.next() } else { None };
         match escaped {
+            // Two tildes in a class would be an operator.
+            None if character == '~' => translated.push_str(r"\~"),
             None => translated.push(character),
             Some('d') => translated.push_str("[[:digit:]]"),
             Some('D') => translated.push_str("[[:^digit:]]"),
@@ -105,6 +107,14 @@ fn translate(pattern: &str) -> String {
             Some('S') => translated.push_str("[[:^space:]]"),
             Some('w') => translated.push_str("[[:word:]]"),
             Some('W') => translated.push_str("[[:^word:]]"),
+            Some('b') => translated.push_str(r"(?-u:\b)"),
+            Some('B') => translated.push_str(r"(?-u:\B)"),
+            Some('v') => translated.push_str(r"[\n-\r\x85\u2028\u2029]"),
+            // Unicode's punctuation lacks symbols such as `$` and `=`, which Java's includes.
+            Some(letter @ ('p' | 'P')) if let Some(rest) = characters.as_str().strip_prefix("{Punct}") => {
+                translated.extend([if letter == 'p' { "[" } else { "[^" }, r"\p{Punct}[:punct:]]"]);
+                characters = rest.chars();
+            }
             Some(bracket @ ('<' | '>')) => translated.push(bracket),
             Some(other) => translated.extend(['\\', other]),
         }

@@ -96,7 +96,7 @@ impl Transport {
 /// The principal of a client's certificate. `None` without a certificate.
 ///
 /// # Errors
-/// No mapping rule matches the certificate's subject.
+/// The certificate has no principal.
 pub fn certified<S>(stream: &TlsStream<S>, mapping: &PrincipalMapping) -> Result<Option<Principal>, UnmappedSubject> {
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     chain
