@@ -8,7 +8,9 @@ use klamm_metadata::Image;
 use klamm_metadata::config::TopicConfig;
 use klamm_metadata::image::{LogRequest, PartitionState};
 use klamm_metadata::mirror::Phase;
-use klamm_replication::{Access, BrokerState, BrokerView, FlushLimits, LogDemand, PartitionView, Settings, Tier};
+use klamm_replication::{
+    Access, BrokerState, BrokerView, EpochEnd, FlushLimits, LogDemand, PartitionView, Settings, Tier,
+};
 use klamm_types::{LeaderEpoch, Offset, TopicPartition};
 
 /// Covers the orders in which a few brokers can hold a partition's replicas.
@@ -123,6 +125,10 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
     });
     let have_restarted = cut_off.clone().all(|node| state.contenders.contains(&node));
     let ends = cut_off.clone().filter_map(|node| state.reported_end(node));
+    let ends = ends.map(|end| EpochEnd {
+        epoch: end.last_epoch,
+        end_offset: Offset(end.end_offset.0),
+    });
     let min_insync_replicas = state.min_isr(i32::try_from(settings.min_insync_replicas).unwrap_or(i32::MAX));
     let demoted = state.replicas.iter().copied();
     let demoted = demoted.filter(|&node| image.is_replica_demoted(state, node) && image.may_replica_lead(state, node));
@@ -148,10 +154,7 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
         tier: None,
         log_demand: None,
         cut_off: cut_off.collect(),
-        cut_off_end: ends
-            .map(|end| Offset(end.end_offset.0))
-            .max()
-            .filter(|_| have_restarted),
+        restarted_ends: ends.filter(|_| have_restarted).collect(),
         endorses: image.has_endorsements() && state.replicas.len() + state.former.len() > 1,
         objects_from: image
             .has_objections()

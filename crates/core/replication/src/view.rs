@@ -13,6 +13,7 @@ use klamm_types::{
 
 use crate::effect::ReplaceReason;
 use crate::endorsements::Endorsements;
+use crate::epochs::EpochEnd;
 use crate::flush_limits::FlushLimits;
 use crate::mirror::Access;
 use crate::producers::ProducerTable;
@@ -85,8 +86,8 @@ pub struct PartitionView {
     pub log_demand: Option<LogDemand>,
     /// The live ELR members that have reported that they get no records from the leader.
     pub cut_off: BTreeSet<NodeId>,
-    /// Where the longest log among them ends, if all of them have restarted and so may be old copies.
-    pub cut_off_end: Option<Offset>,
+    /// Where their logs end, if all of them have restarted and so may be old copies; otherwise empty.
+    pub restarted_ends: Vec<EpochEnd>,
     /// A follower whose log ends in this leader epoch or a later one objects to a truncation of committed records.
     /// `None` if the controller would ignore the objection.
     pub objects_from: Option<LeaderEpoch>,

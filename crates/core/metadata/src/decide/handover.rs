@@ -27,13 +27,18 @@ pub(super) fn successor(
     let image = overlay.image();
     let history = image.partition_history(key.topic, key.partition);
     let outage = history.rsplit(|entry| entry.after.isr.len() > 1).next()?;
-    furthest_reported_log(state, |broker| {
+    let is_cut_off = |broker| {
         proposed.contains(&broker)
             && state.elr.contains(&broker)
             && image.may_replica_lead(state, broker)
             && !image.is_replica_full(state, broker)
-            && !handed_over_at(outage, broker).is_some_and(|at| overlay.is_within(at, HAND_BACK_DELAY_MS))
-    })
+    };
+    let must_wait = |broker| handed_over_at(outage, broker).is_some_and(|at| overlay.is_within(at, HAND_BACK_DELAY_MS));
+    let chosen = furthest_reported_log(state, |broker| is_cut_off(broker) && !must_wait(broker))?;
+    // A restarted replica may be an old copy, and the leader vouches only for the longest log.
+    let longest = furthest_reported_log(state, is_cut_off)?;
+    let is_complete = !state.contenders.contains(&chosen) || state.reported_end(chosen) == state.reported_end(longest);
+    is_complete.then_some(chosen)
 }
 
 /// Whether the broker's current process has recently handed this partition over.

@@ -1,15 +1,16 @@
 //! A leader that no follower can reach asks to be replaced.
 //!
 //! The ISR is then below its minimum, so the high watermark stands still and every ELR member holds all committed
-//! records.
+//! records. A restarted member may be an old copy of itself, so the leader first checks that member's log end.
 
 use std::time::Duration;
 
-use klamm_types::Moment;
+use klamm_types::{LeaderEpoch, Moment};
 
 use super::Leader;
 use super::peer::{Acked, Peer, STALL_LAG_FACTOR};
 use crate::effect::{Effect, ReplaceReason};
+use crate::epochs::EpochEnd;
 use crate::replica::Context;
 
 /// Exists while eligible replicas report that they are cut off.
@@ -23,11 +24,9 @@ pub(super) struct Isolation {
 
 impl Leader {
     pub(super) fn watch_isolation(&mut self, ctx: &mut Context<'_>) {
-        let are_old_copies = self
-            .view
-            .cut_off_end
-            .is_some_and(|end| end < ctx.log.high_watermark.into());
-        if self.view.cut_off.is_empty() || are_old_copies {
+        let restarted = &self.view.restarted_ends;
+        let may_be_old_copies = !restarted.is_empty() && !restarted.iter().any(|&end| self.is_complete(ctx, end));
+        if self.view.cut_off.is_empty() || may_be_old_copies {
             self.isolation = None;
             return;
         }
@@ -60,5 +59,15 @@ impl Leader {
         }
         let ask_at = now + wait;
         self.isolation = Some(Box::new(Isolation { acked, wait, ask_at }));
+    }
+
+    /// Whether a log with this end surely holds all committed records.
+    fn is_complete(&self, ctx: &Context<'_>, end: EpochEnd) -> bool {
+        // A restart or an election sets the high watermark back, so any record of an earlier epoch may be committed.
+        let committed = self.epoch_start.max(ctx.log.high_watermark.into());
+        let own = ctx.log.epochs.end_of(end.epoch, ctx.log.written);
+        let agrees = own.is_some_and(|own| own.epoch == end.epoch && own.end_offset >= committed);
+        // A log without an epoch is empty, and every offset below its end was committed.
+        end.end_offset >= committed && (agrees || end.epoch == LeaderEpoch::NONE)
     }
 }
