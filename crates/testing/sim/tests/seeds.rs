@@ -144,6 +144,8 @@ fn old_copies_and_lost_folders_lose_no_records() {
     assert!(any(|it| it.old_disks > 0));
     assert!(any(|it| it.old_folders > 0));
     assert!(any(|it| it.lost_folders > 0));
+    // A restarted leader is unreachable, and its only eligible follower is an old copy.
+    assert_eq!(run(1_208_228_171, Options::default(), Keep::Nothing).violation, None);
 }
 
 #[test]
@@ -212,8 +214,10 @@ fn tiers_and_disks_survive_unclean_elections_and_quorum_recoveries() {
 
 #[test]
 fn harmless_runs_raise_no_alarm() {
-    // An abort marker ends no transaction, and a broker is elected just after it has lost its disk.
-    for outcome in outcomes([1_364_525_445, 1_364_528_502].into_iter(), Options::default()) {
+    // An abort marker ends no transaction; a broker is elected just after it has lost its disk; and a deposed
+    // coordinator leads again, and commits its removal of a member.
+    let seeds = [1_364_525_445, 1_364_528_502, 1_208_230_107];
+    for outcome in outcomes(seeds.into_iter(), Options::default()) {
         assert_eq!(outcome.violation, None, "seed {}", outcome.plan.seed);
     }
     // One of an object's two copies has vanished.

@@ -455,9 +455,11 @@ impl World {
             return;
         }
         let delay = self.rng.delay(200, 10 * MS);
+        let view = here.own.view.as_ref();
         let answer = Box::new(MemberAnswer {
             result,
             is_current,
+            has_min_isr: view.is_some_and(|view| view.isr.len() >= view.min_insync_effective()),
             log_epoch: here.own.log_epoch,
         });
         let heard = match caller {
