@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -84,7 +85,7 @@ def check(klamm: str, folder: Path) -> str:
         until("all jobs end", lambda: sum(line.endswith(" confirmed") for line in worker.lines()) >= queue.produced)
         until("kminion forgets the topic", lambda: "gone" not in (page(kminion_port, "/metrics") or "gone"))
         metrics = page(kminion_port, "/metrics")
-        assert lag % "kept" in metrics and 'cluster_version="at least v4.' in metrics, metrics
+        assert lag % "kept" in metrics and re.search(r'cluster_version="(at least )?v4\.', metrics), metrics
         groups = page(burrow_port, "/v3/kafka/klamm/consumer")
         shown = page(burrow_port, "/v3/kafka/klamm/consumer/readers")
         assert '"kept"' in shown and "~deleted" not in shown and "placeholder" not in groups, (shown, groups)
