@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use klamm_log::{Checkpoint, CheckpointError, Disk, DiskError, LOG_START, RECOVERY_POINT, REPLICATION};
 use klamm_replication::Endorsements;
-use klamm_types::{Offset, TopicPartition};
+use klamm_types::{HighWatermark, Offset, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::{CheckpointOffsets, EndorsementFile};
@@ -92,10 +92,10 @@ impl Checkpoints {
         known.changed |= changed;
     }
 
-    /// Lowers the offsets to the end of a recovered log. They are on the disk after the next `write`, which MUST come
+    /// Lowers the offsets to those of a recovered log. They are on the disk after the next `write`, which MUST come
     /// before any append.
-    pub fn found_end(&self, partition: TopicPartition, end: Offset) {
-        self.change(partition, |offsets| offsets.found(end));
+    pub fn found(&self, partition: TopicPartition, end: Offset, committed: HighWatermark) {
+        self.change(partition, |offsets| offsets.found(end, committed.into()));
     }
 
     /// Removes the offsets of these partitions, and waits for the disk if the files contain any of them.
@@ -258,15 +258,15 @@ mod tests {
         first.update(at, offsets(20, 58, 40));
         first.write().unwrap();
         let second = open();
-        second.found_end(at, Offset(30));
+        second.found(at, Offset(30), HighWatermark(58));
         assert_eq!(open().get(at), Some(offsets(20, 58, 40)));
         second.write().unwrap();
         assert_eq!(open().get(at), Some(offsets(20, 30, 30)));
-        second.found_end(at, Offset(10));
+        second.found(at, Offset(10), HighWatermark(0));
         second.write().unwrap();
         assert_eq!(
             open().get(at),
-            Some(offsets(20, 10, 10)),
+            Some(offsets(20, 0, 10)),
             "damage must be found by the next start too"
         );
     }

@@ -24,11 +24,11 @@ impl CheckpointOffsets {
         })
     }
 
-    /// The offsets for a log that recovery found to end at `end`. The recovery point stays: if it lies above the end,
-    /// the log is damaged, and the next start must detect that too.
-    pub fn found(self, end: Offset) -> CheckpointOffsets {
+    /// The offsets for a log that recovery found to end at `end`, and to be committed at most up to `committed`. The
+    /// recovery point stays: if it lies above the end, the log is damaged, and the next start must detect that too.
+    pub fn found(self, end: Offset, committed: Offset) -> CheckpointOffsets {
         CheckpointOffsets {
-            high_watermark: self.high_watermark.min(end),
+            high_watermark: self.high_watermark.min(end).min(committed),
             log_start: self.log_start.min(end),
             ..self
         }
@@ -47,7 +47,7 @@ impl CheckpointOffsets {
     pub fn truncate(self, to: Offset) -> CheckpointOffsets {
         CheckpointOffsets {
             recovery_point: self.recovery_point.min(to),
-            ..self.found(to)
+            ..self.found(to, to)
         }
     }
 }

@@ -136,7 +136,9 @@ impl Recovery {
         if self.journals.needs_sync(partition.id) {
             log.flush()?;
         }
-        self.dir.checkpoints.found_end(partition.id, log.log_end_offset());
+        self.dir
+            .checkpoints
+            .found(partition.id, state.log_end, state.high_watermark);
         Ok((log, state))
     }
 

@@ -153,7 +153,8 @@ impl DataDir {
         log.flush()?;
         state.flushed = log.flushed_offset();
         state.endorsements = self.checkpoints.endorsements.get(partition.id);
-        self.checkpoints.found_end(partition.id, state.log_end);
+        self.checkpoints
+            .found(partition.id, state.log_end, state.high_watermark);
         self.checkpoints.write().map_err(HostError::Disk)?;
         Ok((log, state))
     }

@@ -115,6 +115,24 @@ fn what_comes_back_from_a_journal_is_not_committed() {
 }
 
 #[test]
+fn a_checkpoint_commits_nothing_in_a_folder_that_may_be_an_old_copy() {
+    for (recovery_point, committed) in [(3, 2), (4, 0)] {
+        let disk = SimDisk::new();
+        three_batches(&disk).0.flush().unwrap();
+        let checkpoint = CheckpointOffsets {
+            recovery_point: Offset(recovery_point),
+            high_watermark: Offset(2),
+            log_start: Offset(0),
+        };
+        let (_, opened) = opened(&disk, Some(checkpoint), Vec::new());
+        assert_eq!(
+            (opened.log_end, opened.high_watermark),
+            (Offset(3), HighWatermark(committed))
+        );
+    }
+}
+
+#[test]
 fn a_start_after_a_clean_stop_replays_nothing_even_without_producers() {
     let disk = SimDisk::new();
     three_batches(&disk).0.flush().unwrap();

@@ -146,6 +146,12 @@ fn old_copies_and_lost_folders_lose_no_records() {
     assert!(any(|it| it.lost_folders > 0));
     // A restarted leader is unreachable, and its only eligible follower is an old copy.
     assert_eq!(run(1_208_228_171, Options::default(), Keep::Nothing).violation, None);
+    // An old folder has uncommitted records below the high watermark of the broker's checkpoint.
+    let options = Options {
+        passing_faults: Some(Switch::On),
+        ..options
+    };
+    assert_eq!(run(1_400_002_892, options, Keep::Nothing).violation, None);
 }
 
 #[test]
