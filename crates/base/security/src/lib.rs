@@ -19,7 +19,7 @@ mod unsupported;
 
 pub use certificates::{CachedChain, Certificates, Expiry};
 pub use klamm_trust::{print_warnings_with, warn_once};
-pub use mapping::{MappingError, PrincipalMapping, UnmappedSubject};
+pub use mapping::{MappingError, NAMES_BYTES_MAX, PrincipalMapping, UnmappedSubject};
 pub use principal::{Principal, PrincipalError};
 pub use protocol::{SecurityProtocol, UnknownProtocol};
 pub use read_ahead::ReadAhead;

@@ -13,8 +13,8 @@ use rule::Rule;
 
 const DEFAULT: &str = "DEFAULT";
 const TEXT_BYTES_MAX: usize = 16 << 10;
-/// A node that forwards a request sends both names with the client's address, in at most 8 KiB.
-const NAMES_BYTES_MAX: usize = 8000;
+/// The limit for a principal's name and alias together, which a node sends along with a forwarded request.
+pub const NAMES_BYTES_MAX: usize = 8000;
 
 /// A comma-separated list of `RULE:pattern/replacement/[LU]` and `DEFAULT`. The first match names the user.
 #[derive(Clone, Debug)]

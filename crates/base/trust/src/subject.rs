@@ -18,7 +18,7 @@ const LATIN_1_STRINGS: [u8; 4] = [0x13, 0x14, 0x16, 0x1b];
 /// A tag with these bits continues in the next byte.
 const LONG_TAG: u8 = 0x1f;
 
-/// The relative distinguished names, the most specific last. Their attributes keep the certificate's order.
+/// The relative distinguished names (RDNs), the most specific last. Their attributes keep the certificate's order.
 pub struct Subject<'a>(Vec<Vec<Attribute<'a>>>);
 
 struct Attribute<'a> {
@@ -64,7 +64,7 @@ impl<'a> Subject<'a> {
 
     /// The attributes of one type, the most specific last. `None` stands for a value that is not text.
     pub(crate) fn texts(&self, id: ObjectIdentifier) -> impl Iterator<Item = Option<&str>> {
-        // Within one relative name, Java prefers the first attribute.
+        // Within one RDN, Java prefers the first attribute.
         let all = self.0.iter().flat_map(|part| part.iter().rev());
         all.filter(move |attribute| attribute.encoded_oid == id.as_bytes())
             .map(|attribute| attribute.text.as_deref())

@@ -35,7 +35,7 @@ fn attribute(oid: &[u8], value: &[u8]) -> Vec<u8> {
     wrap(0x30, &[&wrap(6, oid), value].concat())
 }
 
-/// Each subject is its relative names, without the enclosing sequence.
+/// Each subject is its RDNs, without the enclosing sequence.
 fn table() -> Vec<Vec<u8>> {
     let mut subjects = vec![Vec::new(), wrap(0x31, &[])];
     for oid in [COMMON_NAME, SERIAL_NUMBER] {
@@ -85,7 +85,7 @@ fn a_subject_has_its_name_in_java_or_none() {
 }
 
 #[test]
-fn only_the_rfc_4514_form_sorts_the_attributes_of_a_relative_name() {
+fn only_the_rfc_4514_form_sorts_the_attributes_of_an_rdn() {
     let attributes = ["aa", "c", "b"].map(|text| attribute(COMMON_NAME, &wrap(0x0c, text.as_bytes())));
     let parts = wrap(0x31, &attributes.concat());
     let subject = Subject::parse(&parts).unwrap();

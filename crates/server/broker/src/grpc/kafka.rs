@@ -26,8 +26,8 @@ use tower::ServiceExt;
 
 /// What a client sends first. As long as the preface of replica streams, so that older nodes read it and refuse it.
 pub(super) const KAFKA_PREFACE: &[u8; 6] = b"KAFKA\n";
-/// More than the longest name in a certificate or a login.
-const TEXT_BYTES_MAX: usize = 8192;
+/// Room for the longest names of a principal, and for the client's address.
+const TEXT_BYTES_MAX: usize = klamm_security::NAMES_BYTES_MAX + 192;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the other side may take for its first message.
 const INTRODUCTION_MAX: Duration = Duration::from_secs(2);

@@ -94,9 +94,10 @@ impl Checks<'_> {
         Ok(())
     }
 
-    /// Checks a thread's tasks after a heartbeat. A response proves nothing if another coordinator may have removed the member.
-    pub fn check_tasks(&mut self, member: usize, sent: Time, is_final: bool) -> Result<(), Broken> {
-        let is_valid = is_final && !self.members[member].may_hold_lost_state;
+    /// Checks a thread's tasks after a heartbeat. The response is no lease if another coordinator may have removed the
+    /// member.
+    pub fn check_tasks(&mut self, member: usize, sent: Time, is_lease: bool) -> Result<(), Broken> {
+        let is_valid = is_lease && !self.members[member].may_hold_lost_state;
         let known = &self.members[member];
         let (owners, name) = (&mut self.groups[known.group].tasks, observed_name(member));
         let Some(thread) = known.model.thread().filter(|_| is_valid) else {

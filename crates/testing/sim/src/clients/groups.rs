@@ -235,8 +235,8 @@ impl World {
         self.members[member].model.hear(around, &open.call, reply);
         let mut claimed = self.checks().check_claim(member);
         if let (Some(answer), Some(Reply::StreamsHeartbeat(_))) = (&answer, reply) {
-            let is_final = answer.is_current && answer.has_min_isr;
-            claimed = claimed.and(self.checks().check_tasks(member, open.sent, is_final));
+            let is_lease = answer.is_current && answer.has_min_isr;
+            claimed = claimed.and(self.checks().check_tasks(member, open.sent, is_lease));
         }
         self.hold(claimed.map_err(|broken| broken.at(group_name(self.members[member].group))));
         self.set_member_wake(member);

@@ -401,7 +401,7 @@ pub struct MemberAnswer {
     pub result: Result<Reply, ErrorCode>,
     /// Whether it was still the newest coordinator when it answered.
     pub is_current: bool,
-    /// Whether its ISR had the minimum size. Otherwise an eligible replica may yet commit an earlier coordinator's records.
+    /// Whether its ISR had the minimum size. Otherwise an eligible replica may yet commit a predecessor's records.
     pub has_min_isr: bool,
     /// [`crate::broker::Hosted::log_epoch`] of the coordinator's replica.
     pub log_epoch: LeaderEpoch,

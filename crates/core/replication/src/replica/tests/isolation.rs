@@ -45,6 +45,12 @@ fn a_leader_hands_over_only_while_no_follower_advances() {
         reason: ReplaceReason::Unreachable,
     };
     assert_eq!(stage.pass_ticking(1), [request]);
+    let old_copy = EpochEnd {
+        epoch: LeaderEpoch(1),
+        end_offset: Offset(7),
+    };
+    stage.image(|view| view.restarted_ends.extend([old_copy]));
+    assert_eq!(stage.pass_ticking(60_000), [], "the successor is an old copy");
 }
 
 #[test]
