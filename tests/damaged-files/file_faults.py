@@ -25,7 +25,7 @@ NODE_FILES = {
     "quorum", "quorum/raft/acknowledged", "quorum/metadata.snapshot", "quorum/quorum.ages", "quorum/quorum.identity",
     "quorum/raft", "quorum/raft/blobs", "quorum/raft/blobs/N", "quorum/raft/conf", "quorum/raft/db",
     "quorum/raft/snap.N", "quorum/voters", "recovery-point-offset-checkpoint", "replication-offset-checkpoint",
-    "reserve", "scrub-progress", "quorum/metadata.spare", "endorsement-checkpoint",
+    "reserve", "scrub-progress", "quorum/metadata.spare", "endorsement-checkpoint", "committed-epoch-checkpoint",
 }  # fmt: skip
 # These files exist only during a replacement or a deletion.
 TRANSIENT = re.compile(r".*\.(tmp|new|deleted|staged|cleaned|generating)|joining-segments")

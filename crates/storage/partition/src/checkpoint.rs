@@ -1,7 +1,8 @@
-//! The offsets of the partitions in a data directory, kept in three checkpoint files that are written together.
+//! The offsets of the partitions in a data directory, kept in checkpoint files that are written together.
 //!
 //! * recovery points: everything below them was flushed; recovery may truncate only above them.
 //! * high watermarks, as lower bounds, and log starts.
+//! * the leader epochs at the high watermarks. That file is written only when an epoch changes.
 //!
 //! One thread writes them every few seconds. When a log is truncated, its offsets must be lowered on disk before
 //! anything new is appended, because other records may get the same offsets later. The workers decide which offsets are
@@ -13,10 +14,13 @@ use std::sync::Arc;
 
 use klamm_log::{Checkpoint, CheckpointError, Disk, DiskError, LOG_START, RECOVERY_POINT, REPLICATION};
 use klamm_replication::Endorsements;
-use klamm_types::{HighWatermark, Offset, TopicPartition};
+use klamm_types::{HighWatermark, LeaderEpoch, Offset, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::{CheckpointOffsets, EndorsementFile};
+
+/// Has the format of the offsets' files.
+const COMMITTED_EPOCH: &str = "committed-epoch-checkpoint";
 
 type Offsets = BTreeMap<TopicPartition, Offset>;
 type OffsetsByPartition = HashMap<TopicPartition, CheckpointOffsets>;
@@ -33,7 +37,7 @@ struct Known {
 /// taken first.
 #[derive(Debug)]
 pub struct Checkpoints {
-    /// A fourth file, which can also be written alone.
+    /// A further file, which can also be written alone.
     pub endorsements: EndorsementFile,
     disk: Arc<dyn Disk>,
     data: PathBuf,
@@ -55,6 +59,9 @@ impl Checkpoints {
         }
         for (partition, offset) in read(disk.as_ref(), &data.join(LOG_START))? {
             offsets.entry(partition).or_default().log_start = offset;
+        }
+        for (partition, epoch) in read(disk.as_ref(), &data.join(COMMITTED_EPOCH))? {
+            offsets.entry(partition).or_default().committed_epoch = epoch.0.try_into().ok().map(LeaderEpoch);
         }
         Ok(Checkpoints {
             endorsements: EndorsementFile::open(Arc::clone(&disk), data)?,
@@ -147,7 +154,7 @@ impl Checkpoints {
         known.changed = false;
         let offsets = known.offsets.clone();
         drop(known);
-        let written = self.write_files(&offsets);
+        let written = self.write_files(&offsets, durable);
         if written.is_err() {
             self.known.lock().changed = true;
             // Some of the files may have been replaced already.
@@ -161,7 +168,12 @@ impl Checkpoints {
         written
     }
 
-    fn write_files(&self, offsets: &OffsetsByPartition) -> Result<(), DiskError> {
+    fn write_files(&self, offsets: &OffsetsByPartition, durable: &OffsetsByPartition) -> Result<(), DiskError> {
+        // The epochs come first, so that no high watermark is newer than its epoch.
+        let epochs = committed_epochs(offsets);
+        if epochs != committed_epochs(durable) {
+            Checkpoint { offsets: epochs }.write(self.disk.as_ref(), &self.data.join(COMMITTED_EPOCH))?;
+        }
         // In this order: a start counts what came back from a journal as committed only below the recovery point, so that
         // must not be newer than the high watermark.
         self.write_one(REPLICATION, offsets, |offsets| offsets.high_watermark)?;
@@ -182,6 +194,13 @@ impl Checkpoints {
         let checkpoint = Checkpoint { offsets };
         checkpoint.write(self.disk.as_ref(), &self.data.join(file))
     }
+}
+
+fn committed_epochs(offsets: &OffsetsByPartition) -> Offsets {
+    offsets
+        .iter()
+        .filter_map(|(&partition, offsets)| Some((partition, Offset(offsets.committed_epoch?.0.into()))))
+        .collect()
 }
 
 fn read(disk: &dyn Disk, path: &Path) -> Result<Offsets, DiskError> {
@@ -213,6 +232,7 @@ mod tests {
         CheckpointOffsets {
             recovery_point: Offset(recovery_point),
             high_watermark: Offset(high_watermark),
+            committed_epoch: Some(LeaderEpoch(3)),
             log_start: Offset(log_start),
         }
     }

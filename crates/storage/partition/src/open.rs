@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use klamm_hosting::NamedPartition;
 use klamm_log::{
-    AppendError, DamageKind, Disk, DiskError, JournalContent, Log, LogConfig, ProducerSnapshot, ReadError, Recovery,
-    RecoveryHint, Replay, UnflushedMark,
+    AppendError, Disk, DiskError, JournalContent, Log, LogConfig, ProducerSnapshot, ReadError, Recovery, RecoveryHint,
+    Replay, UnflushedMark,
 };
 use klamm_record::AbortedTransaction;
 use klamm_replication::{OpenedLog, ProducerTable};
@@ -70,9 +70,12 @@ pub fn open(data: &Path, partition: &NamedPartition, opening: Opening<'_>) -> Re
     };
     log.advance_log_start(log_start)?;
     let producers = rebuild_state(&mut log, name, recovery.producer_snapshot, recovery.replay, opening.now)?;
-    let is_journalled = opening.journals.iter().any(|journal| journal.has(partition.id));
-    let damage = recovery.damage.as_ref().map(|damage| &damage.kind);
-    let committed = trusted_high_watermark(checkpoint, damage, is_journalled);
+    let mut committed = checkpoint.committed_in(log.epochs());
+    // A journal may restore truncated batches whose replacements were never flushed. So nothing that it has restored, now
+    // or in an interrupted start, counts as committed until the leader says so.
+    if opening.journals.iter().any(|journal| journal.has(partition.id)) {
+        committed = committed.min(checkpoint.recovery_point);
+    }
     let damaged_from = recovery.damage.map(|damage| damage.offset);
     let opened = OpenedLog {
         log_start: log_start.into(),
@@ -90,20 +93,6 @@ pub fn open(data: &Path, partition: &NamedPartition, opening: Opening<'_>) -> Re
         damaged_from,
     };
     Ok((log, opened))
-}
-
-/// The part of the stored high watermark that applies to the recovered log. The leader supplies the rest.
-fn trusted_high_watermark(checkpoint: CheckpointOffsets, damage: Option<&DamageKind>, is_journalled: bool) -> Offset {
-    if matches!(damage, Some(DamageKind::EndsBelowRecoveryPoint { .. })) {
-        // The folder may be an old copy, whose uncommitted records were replaced before the checkpoint was written.
-        Offset(0)
-    } else if is_journalled {
-        // A journal may restore truncated batches whose replacements were never flushed. It may also have done so in an
-        // interrupted start.
-        checkpoint.high_watermark.min(checkpoint.recovery_point)
-    } else {
-        checkpoint.high_watermark
-    }
 }
 
 /// Opens the log with what its segments have lost and the journals still have.

@@ -107,29 +107,11 @@ fn what_comes_back_from_a_journal_is_not_committed() {
     let checkpoint = CheckpointOffsets {
         recovery_point: Offset(3),
         high_watermark: Offset(6),
-        log_start: Offset(0),
+        ..CheckpointOffsets::default()
     };
     let content = JournalContent::read(&disk, path).unwrap().unwrap();
     let (_, opened) = opened(&disk, Some(checkpoint), vec![Arc::new(content)]);
     assert_eq!((opened.log_end, opened.high_watermark), (Offset(4), HighWatermark(3)));
-}
-
-#[test]
-fn a_checkpoint_commits_nothing_in_a_folder_that_may_be_an_old_copy() {
-    for (recovery_point, committed) in [(3, 2), (4, 0)] {
-        let disk = SimDisk::new();
-        three_batches(&disk).0.flush().unwrap();
-        let checkpoint = CheckpointOffsets {
-            recovery_point: Offset(recovery_point),
-            high_watermark: Offset(2),
-            log_start: Offset(0),
-        };
-        let (_, opened) = opened(&disk, Some(checkpoint), Vec::new());
-        assert_eq!(
-            (opened.log_end, opened.high_watermark),
-            (Offset(3), HighWatermark(committed))
-        );
-    }
 }
 
 #[test]

@@ -151,7 +151,9 @@ fn old_copies_and_lost_folders_lose_no_records() {
         passing_faults: Some(Switch::On),
         ..options
     };
-    assert_eq!(run(1_400_002_892, options, Keep::Nothing).violation, None);
+    for seed in [1_400_002_892, 328_507_238] {
+        assert_eq!(run(seed, options, Keep::Nothing).violation, None, "seed {seed}");
+    }
 }
 
 #[test]

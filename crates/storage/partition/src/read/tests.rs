@@ -81,7 +81,7 @@ impl Leader {
             Some(CheckpointOffsets {
                 recovery_point: log.log_end_offset(),
                 high_watermark: Offset(high_watermark),
-                log_start: Offset(0),
+                ..CheckpointOffsets::default()
             }),
         );
         let replica = Replica::open(NodeId(1), BrokerEpoch(1), Limits::default(), opened);

@@ -64,7 +64,7 @@ impl Node {
             checkpoint: Some(CheckpointOffsets {
                 recovery_point: end,
                 high_watermark: end,
-                log_start: Offset(0),
+                ..CheckpointOffsets::default()
             }),
             clean_stop: last_stop == Stop::Clean,
             now: NOW,
