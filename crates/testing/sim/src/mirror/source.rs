@@ -6,8 +6,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use klamm_invariants::SameOffsets;
 use klamm_record::{
-    Batch, BatchBuilder, BatchOptions, Compacted, DECOMPRESSED_SIZE_MAX, EndTxnMarker, MarkerBatch, ProducerStamp,
-    TxnResult, Verdict,
+    Batch, BatchBuilder, BatchHeader, BatchOptions, Compacted, DECOMPRESSED_SIZE_MAX, EndTxnMarker, MarkerBatch,
+    ProducerStamp, TxnResult, Verdict,
 };
 use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
@@ -33,8 +33,8 @@ pub struct SourceLog {
     sequences: BTreeMap<ProducerId, i32>,
     /// The first offset of each open transaction.
     open: BTreeMap<ProducerId, Offset>,
-    /// The same for the deleted batches alone.
-    open_at_start: BTreeMap<ProducerId, Offset>,
+    /// Includes deleted and compacted batches, because a replica that lacks a marker has not compacted its transaction.
+    transactional: Vec<BatchHeader>,
 }
 
 /// The offset and a digest of each record. Neither compaction nor a new leader epoch changes a digest.
@@ -69,7 +69,7 @@ impl SourceLog {
             producer_epoch: ProducerEpoch([0, 7][rng.below(2) as usize]),
             sequences: BTreeMap::new(),
             open: BTreeMap::new(),
-            open_at_start: BTreeMap::new(),
+            transactional: Vec::new(),
         }
     }
 
@@ -156,7 +156,6 @@ impl SourceLog {
 
     /// The topic is deleted and created again.
     pub fn recreate(&mut self) {
-        self.open_at_start.clear();
         self.truncate(Offset(0));
         (self.start, self.epoch) = (Offset(0), LeaderEpoch(0));
         self.epochs = BTreeMap::from([(self.epoch, self.start)]);
@@ -167,9 +166,7 @@ impl SourceLog {
         self.start = below.clamp(self.start, self.end);
         self.history.deleted(self.start);
         let deleted = self.batches.len() - self.read(self.start).len();
-        for batch in self.batches.drain(..deleted) {
-            track_transaction(&mut self.open_at_start, &batch);
-        }
+        self.batches.drain(..deleted);
         if let Some((&first, _)) = self.epochs.iter().rfind(|(_, start)| **start <= self.start) {
             self.epochs.retain(|epoch, _| *epoch > first);
             self.epochs.insert(first, self.start);
@@ -209,10 +206,11 @@ impl SourceLog {
         self.end = to;
         self.history.truncated(to);
         self.batches.retain(|batch| batch.next_offset() <= to);
-        self.open = self.open_at_start.clone();
-        self.batches
-            .iter()
-            .for_each(|batch| track_transaction(&mut self.open, batch));
+        self.transactional.retain(|header| header.next_offset() <= to);
+        self.open.clear();
+        for header in &self.transactional {
+            track_transaction(&mut self.open, header);
+        }
     }
 
     fn append_records(&mut self, producer: ProducerStamp, count: i32, now: Timestamp, rng: &mut Rng) {
@@ -253,17 +251,19 @@ impl SourceLog {
         for (offset, digest) in digests(&batch) {
             self.history.written(offset, digest);
         }
-        track_transaction(&mut self.open, &batch);
+        if batch.header().attributes.is_transactional() {
+            track_transaction(&mut self.open, batch.header());
+            self.transactional.push(*batch.header());
+        }
         self.end = batch.next_offset();
         self.batches.push(batch);
     }
 }
 
-fn track_transaction(open: &mut BTreeMap<ProducerId, Offset>, batch: &Batch) {
-    let header = batch.header();
+fn track_transaction(open: &mut BTreeMap<ProducerId, Offset>, header: &BatchHeader) {
     if header.attributes.is_control() {
         open.remove(&header.producer_id);
-    } else if header.attributes.is_transactional() {
+    } else {
         open.entry(header.producer_id).or_insert(header.base_offset);
     }
 }
