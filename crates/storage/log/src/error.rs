@@ -73,6 +73,8 @@ pub enum DamageKind {
     Gap { expected: Offset, found: Offset },
     #[error("the leader epoch decreases from {last} to {found}")]
     FallingEpoch { last: LeaderEpoch, found: LeaderEpoch },
+    #[error("a batch has the leader epoch {found} instead of {expected}")]
+    WrongEpoch { expected: LeaderEpoch, found: LeaderEpoch },
     #[error("the batch waits for a repair")]
     Hole,
     #[error("a file is missing")]

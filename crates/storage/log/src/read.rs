@@ -98,7 +98,7 @@ impl Log {
         self.shared.revision().wrapping_add(self.shared.layout())
     }
 
-    fn cold_read(&self, offset: Offset, max_bytes: usize, up_to: Offset) -> ColdRead {
+    pub(crate) fn cold_read(&self, offset: Offset, max_bytes: usize, up_to: Offset) -> ColdRead {
         let segment = self.segment_of(offset);
         self.touch(segment);
         ColdRead {
@@ -231,26 +231,31 @@ impl ColdRead {
         if first.size() > bytes.len() {
             bytes = extent.read_whole(position, first.size(), wait)?;
         }
-        self.restore_epochs(&mut bytes);
+        let at = Expected { position, offset: None };
+        self.restore_epochs(&mut bytes).map_err(|kind| at.invalid(kind))?;
         self.whole_batches(&bytes.into(), position)
     }
 
     /// A damaged epoch would mislead consumers, and spread to followers. The records are intact, so they are served.
-    fn restore_epochs(&self, mut rest: &mut [u8]) {
-        // After a truncation or a compaction, the file may hold batches that the epochs do not describe.
-        if self.layout != self.shared.layout() {
-            return;
-        }
+    fn restore_epochs(&self, mut rest: &mut [u8]) -> Result<(), DamageKind> {
         while let Ok(header) = BatchHeader::parse(rest)
             && header.next_offset() <= self.segment.end
             && let Some((batch, behind)) = rest.split_at_mut_checked(header.size())
         {
-            let known = epoch_at(&self.epochs, header.last_offset());
-            if let Some(epoch) = known.filter(|&epoch| epoch != header.partition_leader_epoch) {
-                batch[EPOCH_BYTES].copy_from_slice(&epoch.0.to_be_bytes());
+            let (known, found) = (
+                epoch_at(&self.epochs, header.last_offset()),
+                header.partition_leader_epoch,
+            );
+            if let Some(expected) = known.filter(|&epoch| epoch != found) {
+                // A changed file may hold batches that the epochs do not describe, so the reader must read again.
+                if self.layout != self.shared.layout() {
+                    return Err(DamageKind::WrongEpoch { expected, found });
+                }
+                batch[EPOCH_BYTES].copy_from_slice(&expected.0.to_be_bytes());
             }
             rest = behind;
         }
+        Ok(())
     }
 
     /// The whole batches below `up_to` at the front of `bytes`. Only an invalid first batch is an error. A later one

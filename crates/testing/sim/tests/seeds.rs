@@ -124,6 +124,12 @@ fn damaged_files_are_repaired() {
     }
     assert!(outcomes.iter().any(|outcome| outcome.counts.damaged_files > 0));
     assert!(outcomes.iter().any(|outcome| outcome.counts.filled_holes > 0));
+    // A repair overlaps the read of a batch with a damaged leader epoch.
+    let options = Options {
+        old_copies: Some(Switch::On),
+        ..options
+    };
+    assert_eq!(run(328_517_302, options, Keep::Nothing).violation, None);
 }
 
 #[test]

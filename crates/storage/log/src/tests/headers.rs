@@ -34,6 +34,14 @@ fn a_damaged_epoch_reaches_neither_a_reader_nor_the_epochs_of_the_log() {
 }
 
 #[test]
+fn a_read_that_meets_a_damaged_epoch_in_a_changed_log_is_repeated() {
+    let (mut log, ..) = with_flipped_bit(15, 6, clean(40));
+    let read = log.cold_read(Offset(16), 5000, Offset(40));
+    log.truncate_to(Offset(32)).unwrap();
+    assert!(matches!(read.run(), Err(ReadError::Changed)));
+}
+
+#[test]
 fn a_damaged_offset_is_found_where_the_index_points_at_its_batch() {
     let (log, ..) = with_flipped_bit(7, 0, clean(40));
     let read = log.read(Offset(23), 5000, Offset(40)).and_then(|read| match read {
