@@ -18,9 +18,12 @@ fn file() -> PathBuf {
     Path::new("/data").join(REPLICATION)
 }
 
+/// Stores a high watermark in leader epoch 0.
 fn store(disk: &SimDisk, high_watermark: i64) {
-    let offsets = [(ORDERS, Offset(high_watermark))].into();
-    Checkpoint { offsets }.write(disk, &file()).unwrap();
+    for (path, number) in [(file(), high_watermark), ("/data/committed-epoch-checkpoint".into(), 0)] {
+        let offsets = [(ORDERS, Offset(number))].into();
+        Checkpoint { offsets }.write(disk, &path).unwrap();
+    }
 }
 
 fn stored(disk: &SimDisk) -> Option<Offset> {
