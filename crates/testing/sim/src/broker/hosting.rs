@@ -440,6 +440,9 @@ impl World {
             (files.flushed, files.written) = (Offset(0), Offset(0));
         }
         self.counts.released_replicas += u64::from(!retiring.is_spare);
+        if disposal == Disposal::Delete {
+            self.controller.note_deleted_log(partition);
+        }
         self.say_of(
             broker,
             format_args!("releases partition {partition} on disk {drive}: {disposal:?}"),

@@ -28,6 +28,14 @@ impl Metadata {
         self.purged.contains(&self.partitions[partition].topic)
     }
 
+    /// A broker deletes a log. Once the recovery hold is released, that may purge a deleted topic that the metadata lack.
+    pub fn note_deleted_log(&mut self, partition: usize) {
+        let topic = self.partitions[partition].topic;
+        if self.deleted.contains(&topic) && self.image.topic(topic).is_none() && !self.image.has_recovery_hold() {
+            self.purged.insert(topic);
+        }
+    }
+
     pub(super) fn release_stranded(&mut self) {
         let mut stranded = std::mem::take(&mut self.stranded);
         stranded.retain(|&partition, &mut since| {
@@ -51,6 +59,9 @@ impl World {
         let image = self.controller.image.clone();
         let purged = before.topics().keys().filter(|&&id| image.topic(id).is_none());
         self.controller.purged.extend(purged);
+        let deleted = &mut self.controller.deleted;
+        deleted.extend(image.deleted_topics().map(|deleted| deleted.topic.id));
+        deleted.retain(|&id| image.live_topic(id).is_none());
         let restored = before
             .deleted_topics()
             .filter_map(|deleted| image.live_topic(deleted.topic.id));

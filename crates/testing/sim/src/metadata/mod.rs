@@ -111,6 +111,8 @@ pub struct Metadata {
     /// The permitted losses: the partition, and the first leader epoch that may lack records.
     losses: BTreeSet<(usize, LeaderEpoch)>,
     purged: BTreeSet<TopicId>,
+    /// The topics that an operator has deleted and not restored, even if recovered metadata lack them.
+    deleted: BTreeSet<TopicId>,
     /// The partitions whose last electable replica has lost its disk, or has found damage, with the leader epoch of
     /// that moment. An entry ends when a later leader has an in-sync follower.
     pub stranded: BTreeMap<usize, LeaderEpoch>,
