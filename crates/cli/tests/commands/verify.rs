@@ -89,7 +89,9 @@ fn a_good_run_is_told_in_every_form_and_leaves_nothing_behind() {
     assert!(queue("released") > 0 && queue("renewed") > 0, "{}", told["queue"]);
     assert!(queue("ordered") > 0 && queue("backed_off") > 0, "{}", told["queue"]);
     let transactions = &told["transactions"];
-    assert!(transactions["committed"].as_u64().unwrap() > 10, "{transactions}");
+    // The number of commits depends on the machine's speed.
+    let [committed, read] = ["committed", "read"].map(|count| transactions[count].as_u64().unwrap());
+    assert!(committed > 0 && read >= committed, "{transactions}");
     assert_eq!(transactions["receipts"], transactions["entries"], "{transactions}");
     assert_eq!(told["marks"][0]["text"], "the end of the century");
     // On a busy machine a follower may leave the ISR for a moment, which adds changes.
