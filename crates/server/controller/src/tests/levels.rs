@@ -39,8 +39,13 @@ fn raise(cluster: &Cluster) -> (ErrorCode, String) {
     (code, reply.error_message)
 }
 
-fn another(cluster: &Cluster, leader: NodeId) -> NodeId {
-    cluster.other_than(&[leader])
+/// A follower may lag, so the check first registers `broker`, and waits until each live node has applied that entry.
+fn assert_level(cluster: &Cluster, broker: i32, level: u32) {
+    let index = cluster.write(broker);
+    for id in cluster.alive() {
+        cluster.wait_for_applied(id, index);
+        assert_eq!(cluster.controller(id).image().metadata_level(), level, "node {id}");
+    }
 }
 
 #[test]
@@ -49,7 +54,7 @@ fn a_level_is_raised_once_every_voter_answers_and_knows_it() {
     cluster.first_level = 1;
     cluster.old.insert(NodeId(3), 1);
     cluster.start_all();
-    let leader = cluster.wait_for_leader();
+    cluster.wait_for_leader();
     let (code, text) = raise(&cluster);
     assert_eq!(code, ErrorCode::FeatureUpdateFailed);
     assert!(text.contains("controller 3 does not support level 2"), "{text}");
@@ -58,19 +63,12 @@ fn a_level_is_raised_once_every_voter_answers_and_knows_it() {
     let (code, text) = raise(&cluster);
     assert_eq!(code, ErrorCode::FeatureUpdateFailed);
     assert!(text.contains("controller 3 is not responding"), "{text}");
-    assert_eq!(
-        cluster.controller(another(&cluster, leader)).image().metadata_level(),
-        1
-    );
+    assert_level(&cluster, 9, 1);
 
     cluster.old.clear();
     cluster.start(NodeId(3), None);
     assert_eq!(raise(&cluster), (ErrorCode::None, String::new()));
-    let index = cluster.write(10);
-    for id in cluster.alive() {
-        cluster.wait_for_applied(id, index);
-        assert_eq!(cluster.controller(id).image().metadata_level(), 2, "node {id}");
-    }
+    assert_level(&cluster, 10, 2);
 }
 
 #[test]
