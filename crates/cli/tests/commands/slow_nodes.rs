@@ -2,22 +2,11 @@
 
 use std::io::Write;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use crate::dev::address;
-use crate::support::{Dev, command, get, klamm, samples};
-
-const TIMEOUT: Duration = Duration::from_secs(90);
-
-/// Runs `step` until it returns true.
-fn until(what: &str, mut step: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !step() {
-        assert!(began.elapsed() < TIMEOUT, "waited in vain for {what}");
-    }
-}
+use crate::support::{Dev, command, get, klamm, samples, until};
 
 /// How many partitions broker 3 leads, and in how many it is in sync.
 fn roles(dev: &Dev) -> (usize, usize) {

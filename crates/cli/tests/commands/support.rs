@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
+use std::time::{Duration, Instant};
 
 use klamm_faults::{Fleet, Member, Program};
 use tempfile::TempDir;
@@ -81,7 +82,7 @@ pub fn klamm_with(input: &str, arguments: &[&str]) -> Done {
 }
 
 /// Starts `klamm` with nothing on standard input.
-fn start(arguments: &[&str], stdout: Stdio, stderr: Stdio) -> Child {
+pub fn start(arguments: &[&str], stdout: Stdio, stderr: Stdio) -> Child {
     let mut command = command();
     command
         .args(arguments)
@@ -89,6 +90,15 @@ fn start(arguments: &[&str], stdout: Stdio, stderr: Stdio) -> Child {
         .stdout(stdout)
         .stderr(stderr);
     command.spawn().unwrap()
+}
+
+/// Runs `step` until it returns true.
+pub fn until(what: &str, mut step: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(90);
+    while !step() {
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
 }
 
 /// The head and the body of what a node's HTTP port answers.

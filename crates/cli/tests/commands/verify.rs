@@ -3,9 +3,10 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 
+use klamm_faults::{Member, Roles};
 use serde_json::Value;
 
-use crate::support::{Dev, Done};
+use crate::support::{Dev, Done, fleet, samples, start, until};
 
 /// Few partitions and a low rate, because other tests run at the same time.
 const SMALL: &[&str] = &[
@@ -117,6 +118,25 @@ fn a_good_run_is_told_in_every_form_and_leaves_nothing_behind() {
     assert_eq!(refused.code, 4, "{refused:?}");
     assert!(refused.stderr.contains("TOPIC_ALREADY_EXISTS"), "{refused:?}");
     dev.klamm(&["topic", "describe", "orders"]).good();
+}
+
+#[tokio::test]
+async fn transactions_keep_committing() {
+    let (mut nodes, _folder) = fleet(vec![Member::new(1, Roles::Both)]);
+    nodes.start_all().await.unwrap();
+    let (bootstrap, http) = (nodes.bootstrap(), nodes.http(1).unwrap());
+    let common = ["--bootstrap", &bootstrap, "--output", "json"];
+    let arguments = [&common[..], &["verify", "--duration=2m", "--transactions=50"], SMALL].concat();
+    let child = start(&arguments, Stdio::piped(), Stdio::piped());
+    // The broker also counts the commits of the workers that process each transfer.
+    until("100 commits", || {
+        samples(&http)["klamm_coordinator_transactions_committed_total"] >= 100.0
+    });
+    let report = interrupt(child).json();
+    assert_eq!(report["verdict"], "good", "{report}");
+    let transactions = &report["transactions"];
+    let [committed, read] = ["committed", "read"].map(|count| transactions[count].as_u64().unwrap());
+    assert!(committed > 10 && read >= committed, "{transactions}");
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Raising the metadata level, and nodes that don't know it. The controllers are no brokers, so they are registered
-//! nowhere.
+//! Raising the metadata level, and nodes that don't know it. The controllers are not brokers, so only their own
+//! answers tell which levels they know.
 
 use klamm_metadata::feature::METADATA_LEVEL;
 use klamm_metadata_records::id_bytes;
