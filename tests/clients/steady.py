@@ -123,7 +123,8 @@ class Scene(contextlib.ExitStack):
     def _feed(self, topic: str, partitions: Sequence[int], record_bytes: int = 1) -> None:
         for partition in partitions:
             command = [self.klamm, "-b", self.bootstrap, "--timeout=300", "produce", topic, f"--partition={partition}"]
-            feeder = subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, bufsize=0)
+            # The topic exists, but a new Kafka broker may not know it yet. With --create, the producer waits for it.
+            feeder = subprocess.Popen([*command, "--create"], stdin=subprocess.PIPE, bufsize=0)
             self.feeders.append(self.enter_context(feeder))
             self.callback(feeder.kill)
             threading.Thread(target=feed, args=(feeder, self.interval_ms, record_bytes), daemon=True).start()
