@@ -237,9 +237,11 @@ run_ecosystem() { tests/ecosystem/run "$tested/klamm"; }
 
 step kafka-suite - needs=python,java,namespaces,binaries reads="$python",tests/kafka-suite by=prove
 run_kafka-suite() {
+  # A release keeps these results beside its record, so that another machine can continue the run.
+  local suite=(tests/kafka-suite/run "$tested/klamm" ${RESUME:+--results tests/release/kafka-suite.jsonl})
   # The second command judges all results.
-  [ -z "${RESUME:-}" ] || tests/kafka-suite/run "$tested/klamm" --rerun unexpected >/dev/null || true
-  tests/kafka-suite/run "$tested/klamm" ${RESUME:+--resume}
+  [ -z "${RESUME:-}" ] || "${suite[@]}" --rerun unexpected >/dev/null || true
+  "${suite[@]}" ${RESUME:+--resume}
 }
 
 step kafka-tools - needs=venv,java,binaries reads="$python",tests/kafka-commands,scripts/kafka-peer,docs by=prove

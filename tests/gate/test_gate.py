@@ -225,13 +225,17 @@ def test_the_proof_of_a_release_resumes_and_records_failures_and_skips(gate):
     gate.write("body", "echo 'a test: skipped, no IPv6'")
     assert prove() == (0, ["first", "after-first", "scripted", f"long-{seed}"])
     assert re.search(r"first\tpassed\t\d+\t1\tnone\nscripted\tpassed\t\d+\t0\t.*no IPv6\n", record.read_text())
+    suite_results = record.with_name("kafka-suite.jsonl")
+    suite_results.touch()
     assert prove() == (0, [])
     record.write_text(f"{record.read_text()}undeclared\tfailed\t1\t1\tnone\n")
     assert prove() == (1, [])
     gate.write("klamm", f"{klamm}# another build")
     assert prove() == (1, [])
     assert prove("--seed=7000000") == (2, [])
+    assert suite_results.exists()
     assert prove("--new", "--seed=7000000", "scripted") == (1, ["scripted"])
+    assert not suite_results.exists()
     assert "TEST_SEED=7000000" in gate.output
     # Other runs start while a step is running.
     other_runs = ("./klamm scripted first", "./klamm --new first", "bin/cargo long")
