@@ -19,7 +19,7 @@ use crate::node::{CALLS_MAX, Node, Queues, first};
 use crate::quorum::describe::{DescribeError, QuorumDescription, describe};
 use crate::quorum::handover::hand_over;
 use crate::quorum::voters::VoterChange;
-use crate::quorum::{bootstrap, election, maintenance, recall, timers};
+use crate::quorum::{bootstrap, election, fork, maintenance, recall, timers};
 use crate::service::{controller_server, members_change, quorum_server};
 use crate::shell::Shell;
 use crate::store::identity::Ages;
@@ -109,6 +109,13 @@ impl Controller {
     /// Whether this node has started with an old copy of its store. Waits for the first answer of another controller.
     pub fn had_outdated_store(&self) -> impl Future<Output = bool> + Send + use<> {
         first(self.node.was_outdated.subscribe())
+    }
+
+    /// Waits while the quorum seems to have lost an entry that this node's store knows to be committed. If that is
+    /// confirmed, the controller fails, and the wait never ends.
+    pub async fn wait_while_forked(&self) {
+        // The node holds the sender.
+        drop(self.node.may_have_forked.subscribe().wait_for(|forked| !forked).await);
     }
 
     /// The state of plans and self-healing; `None` unless this node is the active controller.
@@ -207,6 +214,7 @@ async fn run(node: Arc<Node>, queues: Queues) {
     tokio::spawn(timers::run(node.clone(), running.clone()));
     tokio::spawn(crate::plans::run(node.clone(), running.clone()));
     tokio::spawn(recall::run(node.clone(), running.clone()));
+    tokio::spawn(fork::sync_commits(node.clone()));
     tokio::spawn(maintenance::run(node.clone(), running.clone()));
     if let Err(error) = Shell::new(node.clone(), running).run(queues.inputs).await {
         let cause = std::error::Error::source(&error)

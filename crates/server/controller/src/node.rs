@@ -44,10 +44,14 @@ pub struct Node {
     pub hints: mpsc::Sender<RaftId>,
     /// When the last AppendEntries call arrived whose leader this member accepted.
     pub leader_contact: watch::Sender<Option<Instant>>,
+    /// The leader to which this member cannot connect.
+    pub unreachable_leader: Mutex<Option<RaftId>>,
     /// Why the controller has failed.
     pub failure: watch::Sender<Option<String>>,
     /// Whether the store was an old copy at the start; `None` until the first other controller has answered.
     pub was_outdated: watch::Sender<Option<bool>>,
+    /// Whether a member's log contradicts this store's, while the store is being checked at the start.
+    pub may_have_forked: watch::Sender<bool>,
     /// The age at which this node last saw each other controller's store.
     pub ages: Arc<tokio::sync::Mutex<Ages>>,
     /// The votes and log positions that the other controllers' stores have acknowledged to this process.
@@ -110,8 +114,10 @@ impl Node {
             inputs,
             hints,
             leader_contact: watch::Sender::new(None),
+            unreachable_leader: Mutex::default(),
             failure: watch::Sender::new(None),
             was_outdated: watch::Sender::new(None),
+            may_have_forked: watch::Sender::new(false),
             ages: Arc::new(tokio::sync::Mutex::new(ages)),
             promises: Promises::default(),
             committed_by_peers: Mutex::default(),

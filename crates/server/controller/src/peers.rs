@@ -1,7 +1,7 @@
 //! openraft's network: calls from this member to another, each with a time limit, and what the others promised in their
 //! answers. Calls that carry entries or a snapshot may take long, as long as bytes keep moving.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -59,6 +59,8 @@ pub struct Peers {
     pub promises: Promises,
     /// Counts the snapshots that are being sent.
     pub transfers: Transfers,
+    /// The members whose last reply said that they cannot connect to this one.
+    pub cut_off: Arc<Mutex<BTreeSet<RaftId>>>,
 }
 
 impl Peers {
@@ -224,6 +226,11 @@ impl RaftNetworkV2<Types> for Peer {
         } else {
             while_moving(&self.traffic, limit, self.bulk_client()?.append_entries(message)).await?
         };
+        if reply.is_leader_unreachable {
+            self.peers.cut_off.lock().insert(self.envelope.to_raft_id);
+        } else {
+            self.peers.cut_off.lock().remove(&self.envelope.to_raft_id);
+        }
         let reply = convert::append_reply_from_wire(reply, &rpc).map_err(malformed)?;
         self.peers.promises.appended(self.envelope.to_raft_id, &rpc, &reply);
         Ok(reply)

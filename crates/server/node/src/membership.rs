@@ -90,6 +90,8 @@ impl Membership {
     pub async fn run(mut self) -> Result<(), MembershipError> {
         if let Some(controller) = self.controller.take() {
             self.registration.old_copy = self.is_old_copy(&controller).await;
+            // A registered broker would truncate the records that the quorum has forgotten.
+            controller.wait_while_forked().await;
         }
         loop {
             let epoch = match self.register().await {

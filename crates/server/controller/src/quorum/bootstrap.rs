@@ -71,6 +71,9 @@ pub async fn run(node: Arc<Node>) {
     {
         return node.fail(error);
     }
+    if !*node.stopping.borrow() {
+        node.may_have_forked.send_replace(false);
+    }
     node.note_standing(&Ok(()));
     become_member(node).await;
 }
@@ -157,6 +160,7 @@ async fn ask_all(node: &Node, told: &mut BTreeMap<NodeId, Option<Instant>>) -> B
             node_id: node.node_id().0,
             cluster_id,
             store: None,
+            committed: None,
         };
         let answer = timeout(ASK_TIMEOUT + node.allowance(*id), client(channel).hello(request)).await;
         Some((*id, answer.ok()?.map(Response::into_inner)))
@@ -344,6 +348,7 @@ async fn start(node: &Arc<Node>, raft_id: RaftId, cluster_id: ClusterId) -> Resu
         sync_time: log.sync_time.clone(),
         promises: node.promises.clone(),
         transfers: Transfers::default(),
+        cut_off: Arc::default(),
     };
     let machine = StateMachine::new(node.feed.clone(), node.config.folder.clone());
     let machine = machine.with_transfers(peers.transfers.clone());

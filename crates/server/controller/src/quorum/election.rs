@@ -8,6 +8,9 @@
 //!
 //! No member relies on another's word: a hint only makes it check for itself.
 //!
+//! A leader behind a one-way firewall keeps renewing its lease, so no campaign succeeds. A member that cannot connect to
+//! the leader therefore says so in its replies, and the leader steps down (`handover`).
+//!
 //! The times below are for a local network with fast disks, and grow with the round trip and the sync time.
 
 use std::sync::Arc;
@@ -46,6 +49,8 @@ const CAMPAIGNS_MAX: u32 = 12;
 /// The pause before a new watch is opened on a leader that is alive.
 const WATCH_PAUSE: Duration = Duration::from_millis(20);
 const WATCH_OPEN_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long all connections to the leader must fail before it counts as unreachable.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);
 
 /// The id of the last log entry that this member has on disk.
 pub fn last_flushed(raft: &Raft) -> Option<LogId> {
@@ -55,8 +60,13 @@ pub fn last_flushed(raft: &Raft) -> Option<LogId> {
 /// Watches the current leader, whoever it is, until the node stops.
 pub async fn run(node: Arc<Node>, running: Running, mut hints: mpsc::Receiver<RaftId>) {
     let mut metrics = running.raft.server_metrics();
+    // The leader to which connections fail, and the time of the first failure.
+    let mut failing: Option<(RaftId, Instant)> = None;
     loop {
         let leader = running.leader().filter(|(id, _)| *id != running.raft_id);
+        failing = failing.filter(|(failed, _)| leader.as_ref().is_some_and(|(id, _)| id == failed));
+        let unreachable = failing.filter(|(_, since)| since.elapsed() >= UNREACHABLE_AFTER);
+        *node.unreachable_leader.lock() = unreachable.map(|(id, _)| id);
         let Some((leader, member)) = leader else {
             tokio::select! {
                 () = node.stopped() => return,
@@ -72,9 +82,20 @@ pub async fn run(node: Arc<Node>, running: Running, mut hints: mpsc::Receiver<Ra
             leader,
             member: &member,
         };
+        let watching = async {
+            let Some(stream) = watch.open_in_time().await else {
+                return watch.verdict(Suspicion::Hint, None).await;
+            };
+            (failing, *node.unreachable_leader.lock()) = (None, None);
+            watch.until_end(stream, &mut hints).await
+        };
         let verdict = tokio::select! {
             () = node.stopped() => return,
-            verdict = watch.until_end(&mut hints) => verdict,
+            verdict = watching => verdict,
+        };
+        failing = match verdict {
+            Verdict::Dead(_) | Verdict::Silent => failing.or(Some((leader, Instant::now()))),
+            Verdict::Alive | Verdict::Deposed => None,
         };
         match verdict {
             Verdict::Dead(ended) => {
@@ -85,7 +106,7 @@ pub async fn run(node: Arc<Node>, running: Running, mut hints: mpsc::Receiver<Ra
                 // A member that cannot vote, or is cut off from the voters, has not heard of another leader yet.
                 sleep(WATCH_PAUSE).await;
             }
-            Verdict::Alive => sleep(WATCH_PAUSE).await,
+            Verdict::Alive | Verdict::Silent => sleep(WATCH_PAUSE).await,
             Verdict::Deposed => {}
         }
     }
@@ -94,6 +115,8 @@ pub async fn run(node: Arc<Node>, running: Running, mut hints: mpsc::Receiver<Ra
 enum Verdict {
     Dead(Ended),
     Alive,
+    /// The leader does not answer, which does not prove that it is dead.
+    Silent,
     /// Another member leads by now, or none.
     Deposed,
 }
@@ -115,14 +138,13 @@ enum Suspicion {
 
 impl Watch<'_> {
     /// Watches until there is another leader, or until a check shows whether this one is alive.
-    async fn until_end(&self, hints: &mut mpsc::Receiver<RaftId>) -> Verdict {
+    async fn until_end(
+        &self,
+        mut stream: Streaming<wire::WatchMessage>,
+        hints: &mut mpsc::Receiver<RaftId>,
+    ) -> Verdict {
         let mut metrics = self.running.raft.server_metrics();
         let mut known: Option<Incarnation> = None;
-        let limit = WATCH_OPEN_TIMEOUT + self.running.peers.dialer.round_trips().allowance(self.member.node_id);
-        let mut stream = match timeout(limit, self.open()).await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(_)) | Err(_) => return self.verdict(Suspicion::Hint, known).await,
-        };
         loop {
             tokio::select! {
                 changed = metrics.changed() => {
@@ -154,6 +176,11 @@ impl Watch<'_> {
                 },
             }
         }
+    }
+
+    async fn open_in_time(&self) -> Option<Streaming<wire::WatchMessage>> {
+        let limit = WATCH_OPEN_TIMEOUT + self.running.peers.dialer.round_trips().allowance(self.member.node_id);
+        timeout(limit, self.open()).await.ok()?.ok()
     }
 
     async fn open(&self) -> Result<Streaming<wire::WatchMessage>, String> {
@@ -200,7 +227,8 @@ impl Watch<'_> {
             Probed::NoAnswer if suspicion == Suspicion::ConnectionEnd => {
                 format!("its connection closed and {address} does not respond")
             }
-            Probed::Identified { .. } | Probed::NoAnswer => return Verdict::Alive,
+            Probed::Identified { .. } => return Verdict::Alive,
+            Probed::NoAnswer => return Verdict::Silent,
         };
         Verdict::Dead(Ended {
             node: self.member.node_id,

@@ -1,5 +1,5 @@
-//! Transfers the quorum's leadership before a shutdown, after the leader's removal from the voters, and away from a
-//! demoted broker's node.
+//! Transfers the quorum's leadership before a shutdown, after the leader's removal from the voters, and away from a node
+//! that is unreachable or whose broker is demoted.
 
 use std::time::Duration;
 
@@ -28,6 +28,15 @@ pub fn should_yield(running: &Running, metrics: &Metrics, image: &Image) -> bool
     running.leadership().is_some()
         && is_demoted(running.raft_id)
         && successor(running, metrics, image).is_some_and(|id| !is_demoted(id))
+}
+
+/// Whether a majority of the voters hears this leader, but cannot connect to it. Raft needs only the leader's outbound
+/// connections. Brokers need inbound ones, so such a leader would fence them all.
+pub fn is_unreachable(running: &Running, metrics: &Metrics) -> bool {
+    let cut_off = running.peers.cut_off.lock().clone();
+    let voters = || metrics.membership_config.voter_ids();
+    let witnesses = voters().filter(|&id| cut_off.contains(&id) && is_alive(running, metrics, id));
+    running.leadership().is_some() && witnesses.count() > voters().count() / 2
 }
 
 fn is_demoted(running: &Running, image: &Image, id: RaftId) -> bool {

@@ -10,7 +10,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::bootstrap::{self, JoinError};
-use super::handover::{hand_over, is_removed, should_yield};
+use super::handover::{hand_over, is_removed, is_unreachable, should_yield};
 use super::voters::{self, Unfinished};
 use crate::node::{Node, Running};
 use crate::raft::{Metrics, RaftId};
@@ -24,7 +24,7 @@ const FOLLOWER_INTERVAL: Duration = Duration::from_secs(1);
 const LEADERLESS_MAX: Duration = Duration::from_secs(3);
 /// How long the replacement of a store may take. After that, it is finished like any interrupted change.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A transfer of the leadership holds up the metadata, so a demoted broker's node does not keep trying.
+/// A transfer of the leadership holds up the metadata, so a node that should yield does not keep trying.
 const YIELD_INTERVAL: Duration = Duration::from_secs(10);
 
 pub async fn run(node: Arc<Node>, running: Running) {
@@ -60,7 +60,14 @@ pub async fn run(node: Arc<Node>, running: Running) {
             replace_lost_stores(&running, &metrics).await;
         }
         let image = node.feed.image();
-        let yields = yield_due <= Instant::now() && should_yield(&running, &metrics, &image);
+        let may_yield = yield_due <= Instant::now();
+        let is_cut_off = may_yield && is_unreachable(&running, &metrics);
+        if is_cut_off {
+            tracing::warn!(
+                "most controllers cannot connect to this node's gRPC port; transferring the quorum's leadership"
+            );
+        }
+        let yields = is_cut_off || (may_yield && should_yield(&running, &metrics, &image));
         if yields || is_removed(&running, &metrics) {
             yield_due = Instant::now() + YIELD_INTERVAL;
             hand_over(&running, &image).await;

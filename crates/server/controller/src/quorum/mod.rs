@@ -5,6 +5,7 @@ pub mod bootstrap;
 pub mod claim;
 pub mod describe;
 pub mod election;
+pub mod fork;
 pub mod handover;
 pub mod levels;
 pub mod maintenance;

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::claim::{Claim, Outdated, Recalled, suffices};
 use crate::node::{Node, Running};
 use crate::peers::client;
-use crate::raft::convert::log_id_from_wire;
+use crate::raft::convert::{log_id_from_wire, log_id_to_wire};
 use crate::raft::{LogId, Membership, RaftId, StateMachine, snapshot};
 use crate::store::identity::StoreAge;
 use crate::store::{self, Owner, StoreError};
@@ -59,6 +59,11 @@ pub enum RecallError {
     Read(String),
     #[error("setting aside an old copy of the quorum's store: {0}")]
     Replace(String),
+    #[error(
+        "the quorum has gone back in time: node {node} lacks entry {index}, which this node knows to be committed; \
+         this node may have the only copy of acknowledged records, so keep its data directory and use `klamm quorum recover`"
+    )]
+    Forked { node: NodeId, index: u64 },
 }
 
 /// Asks the other controllers what they remember of this store, until enough have answered. Raft must not run yet.
@@ -66,10 +71,15 @@ pub async fn confirm(node: &Arc<Node>, raft_id: RaftId) -> Result<Standing, Reca
     let (membership, mut claim) = read_store(node, raft_id).await?;
     claim.age = raise(node, raft_id).await.map_err(RecallError::Age)?;
     let addresses = addresses(node, raft_id, &membership);
+    let check = Check {
+        claim: &claim,
+        membership: &membership,
+        committed: node.log().and_then(|log| log.committed()),
+    };
     let mut told = Instant::now();
     let mut rounds = 0;
     while !*node.stopping.borrow() {
-        let answers = ask(node, &addresses, claim.age, Some(&claim)).await;
+        let answers = ask(node, &addresses, claim.age, Some(&check)).await;
         note_committed(node, &membership, &answers);
         if let Some(outdated) = refuted(&answers, &claim) {
             tracing::warn!(
@@ -80,11 +90,21 @@ pub async fn confirm(node: &Arc<Node>, raft_id: RaftId) -> Result<Standing, Reca
             begin_anew(node).await?;
             return Ok(Standing::Outdated);
         }
-        let heard: BTreeSet<RaftId> = answers.iter().map(|answer| answer.raft_id).collect();
+        let agreeing = answers.iter().filter(|answer| !check.has_forked(answer));
+        let heard: BTreeSet<RaftId> = agreeing.map(|answer| answer.raft_id).collect();
         rounds += 1;
         let asked_enough = answers.len() == addresses.len() || rounds >= ROUNDS;
         if asked_enough && suffices(&membership, raft_id, &heard) {
             return Ok(Standing::Current);
+        }
+        if asked_enough
+            && let Some((forked, entry)) = answers
+                .iter()
+                .find(|answer| check.has_forked(answer))
+                .zip(check.committed)
+        {
+            let (node, index) = (forked.node_id, entry.index);
+            return Err(RecallError::Forked { node, index });
         }
         if told.elapsed() > COMPLAINT_INTERVAL {
             told = Instant::now();
@@ -222,22 +242,43 @@ fn addresses(node: &Node, raft_id: RaftId, membership: &Membership) -> BTreeMap<
     addresses
 }
 
+/// What a starting node compares with each answer.
+struct Check<'a> {
+    claim: &'a Claim,
+    membership: &'a Membership,
+    committed: Option<LogId>,
+}
+
+impl Check<'_> {
+    fn has_forked(&self, answer: &Answer) -> bool {
+        answer.has_forked && is_member(self.membership, answer)
+    }
+}
+
 struct Answer {
+    node_id: NodeId,
     /// The Raft id of the node that answered, or 0 if it is in no quorum.
     raft_id: RaftId,
     store_id: Option<Uuid>,
     recalled: Recalled,
     committed: Option<LogId>,
+    has_forked: bool,
 }
 
-/// Each answer is checked against `claim` at once, so that a silent controller does not delay the node's broker.
-async fn ask(node: &Node, addresses: &BTreeMap<NodeId, String>, age: StoreAge, claim: Option<&Claim>) -> Vec<Answer> {
+/// Each answer is checked at once, so that a silent controller does not delay the node's broker.
+async fn ask(
+    node: &Node,
+    addresses: &BTreeMap<NodeId, String>,
+    age: StoreAge,
+    check: Option<&Check<'_>>,
+) -> Vec<Answer> {
     let asked = addresses.iter().map(|(id, address)| async move {
         let channel = node.config.dialer.kept(*id, address).ok()?;
         let request = wire::HelloRequest {
             node_id: node.node_id().0,
             cluster_id: node.config.identity.cluster_bytes(),
             store: Some(age.to_wire()),
+            committed: check.and_then(|check| check.committed.as_ref()).map(log_id_to_wire),
         };
         let reply = timeout(ASK_TIMEOUT + node.allowance(*id), client(channel).hello(request))
             .await
@@ -251,27 +292,37 @@ async fn ask(node: &Node, addresses: &BTreeMap<NodeId, String>, age: StoreAge, c
         } else {
             recalled
         };
-        if let Some(claim) = claim.filter(|_| reply.node_id == id.0) {
-            node.note_standing(&recalled.refutes(claim));
-        }
-        (reply.node_id == id.0).then_some(Answer {
+        let answer = (reply.node_id == id.0).then_some(Answer {
+            node_id: *id,
             raft_id: reply.raft_id,
             store_id: Uuid::from_slice(&reply.store_id),
             recalled,
             committed: reply.committed.as_ref().map(log_id_from_wire),
-        })
+            has_forked: reply.has_forked,
+        })?;
+        if let Some(check) = check {
+            if check.has_forked(&answer) {
+                node.may_have_forked.send_replace(true);
+            }
+            node.note_standing(&recalled.refutes(check.claim));
+        }
+        Some(answer)
     });
     join_all(asked).await.into_iter().flatten().collect()
 }
 
 /// Only members count: after a quorum recovery, the store of a former member has another history. A store
 /// without entries knows no members yet, so it accepts every answer.
-fn note_committed(node: &Node, membership: &Membership, answers: &[Answer]) {
-    let is_member = |answer: &&Answer| match membership.get_node(&answer.raft_id) {
+fn is_member(membership: &Membership, answer: &Answer) -> bool {
+    match membership.get_node(&answer.raft_id) {
         Some(member) => Some(member.store_id) == answer.store_id,
         None => membership.nodes().next().is_none(),
-    };
-    let reported = answers.iter().filter(is_member).filter_map(|answer| answer.committed);
+    }
+}
+
+fn note_committed(node: &Node, membership: &Membership, answers: &[Answer]) {
+    let members = answers.iter().filter(|answer| is_member(membership, answer));
+    let reported = members.filter_map(|answer| answer.committed);
     let mut known = node.committed_by_peers.lock();
     *known = reported.max().max(*known);
 }

@@ -191,13 +191,16 @@ pub fn append_from_wire(request: wire::AppendEntriesRequest) -> Result<AppendEnt
 }
 
 /// openraft accepts either all entries of a request or none.
-pub fn append_reply_to_wire(reply: &AppendResult<Types>) -> wire::AppendEntriesReply {
+pub fn append_reply_to_wire(reply: &AppendResult<Types>, is_leader_unreachable: bool) -> wire::AppendEntriesReply {
     let result = match reply {
         Ok(_) => Appended::Success(wire::Blank {}),
         Err(AppendError::Conflict { .. }) => Appended::Conflict(wire::Blank {}),
         Err(AppendError::HigherVote(vote)) => Appended::HigherVote(vote_to_wire(vote)),
     };
-    wire::AppendEntriesReply { result: Some(result) }
+    wire::AppendEntriesReply {
+        result: Some(result),
+        is_leader_unreachable,
+    }
 }
 
 /// A reply does not repeat the log ids of its request.
@@ -367,7 +370,7 @@ mod tests {
         };
         for reply in [Ok(Some(id(6))), Err(conflict), Err(AppendError::HigherVote(vote()))] {
             assert_eq!(
-                append_reply_from_wire(append_reply_to_wire(&reply), &request(&[5, 6])),
+                append_reply_from_wire(append_reply_to_wire(&reply, false), &request(&[5, 6])),
                 Ok(reply)
             );
         }

@@ -27,8 +27,8 @@ use crate::node::{Node, Running};
 use crate::peers::client;
 use crate::quorum::bootstrap::{self, FoundError};
 use crate::quorum::voters::{self, VoterAction, VoterChange, VotersError};
-use crate::quorum::{describe, election, recall};
-use crate::raft::convert::{self, Malformed, log_id_to_wire, vote_from_wire, vote_to_wire};
+use crate::quorum::{describe, election, fork, recall};
+use crate::raft::convert::{self, Malformed, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire};
 use crate::raft::snapshot::{SNAPSHOT_BYTES_MAX, State};
 use crate::raft::{LogId, Raft, Snapshot};
 use crate::system::blocking;
@@ -141,7 +141,7 @@ impl Quorum for QuorumService {
         let (caller, request) = (caller(&request), request.into_inner());
         let (raft, _call) = self.raft(caller, request.envelope.as_ref())?;
         let request = convert::append_from_wire(request).map_err(malformed)?;
-        let arrived = Instant::now();
+        let (arrived, leader) = (Instant::now(), request.vote.leader_id.node_id);
         let reply = raft.append_entries(request).await.map_err(fatal)?;
         if !matches!(reply, Err(AppendError::HigherVote(_))) {
             // A heartbeat may have overtaken a call that waited for the disk.
@@ -149,7 +149,11 @@ impl Quorum for QuorumService {
                 .leader_contact
                 .send_modify(|last| *last = Some(arrived).max(*last));
         }
-        Ok(Response::new(convert::append_reply_to_wire(&reply)))
+        let is_leader_unreachable = *self.node.unreachable_leader.lock() == Some(leader);
+        Ok(Response::new(convert::append_reply_to_wire(
+            &reply,
+            is_leader_unreachable,
+        )))
     }
 
     async fn vote(&self, request: Request<wire::VoteRequest>) -> Answer<wire::VoteReply> {
@@ -262,6 +266,11 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
 pub async fn hello(node: &Node, request: &wire::HelloRequest) -> Result<wire::HelloReply, Status> {
     let recalled = recall::remember(node, request).await;
     let recalled = recalled.map_err(|error| Status::unavailable(format!("recording the store's age: {error}")))?;
+    let has_forked = match &request.committed {
+        Some(theirs) => fork::has_forked(node, log_id_from_wire(theirs)).await,
+        None => Ok(false),
+    };
+    let has_forked = has_forked.map_err(|error| Status::unavailable(format!("reading the quorum's log: {error}")))?;
     let lost = node.has_lost_its_store();
     let committed = node.log().and_then(|log| log.committed());
     let stored = node.stored();
@@ -276,6 +285,7 @@ pub async fn hello(node: &Node, request: &wire::HelloRequest) -> Result<wire::He
         known: recalled.known.map(|known| known.to_wire()),
         promised: recalled.promised.map(|promise| promise.to_wire()),
         committed: committed.as_ref().map(log_id_to_wire),
+        has_forked,
     })
 }
 

@@ -98,6 +98,11 @@ impl LogStore {
         self.view.lock().committed
     }
 
+    /// Makes all earlier changes durable.
+    pub async fn sync(&self) -> io::Result<()> {
+        self.change_and_wait(Batch::default(), 0..0, None).await
+    }
+
     async fn change(&self, change: Change) -> io::Result<()> {
         self.changes
             .send(change)

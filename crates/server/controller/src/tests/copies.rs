@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use klamm_proto::quorum::v1::HelloRequest;
 use klamm_transport::Dialer;
 use klamm_types::{Incarnation, NodeId};
@@ -217,6 +218,42 @@ fn an_old_copy_ends_when_somebody_comes_who_knows() {
     joins_again(&mut cluster, id, old, index);
 }
 
+/// Only node 1 still has the entry. Its broker would truncate records if the node joined the others.
+#[test]
+fn a_node_stops_if_the_quorum_has_lost_a_committed_entry() {
+    let (mut cluster, id, kept) = with_copy_of_follower();
+    let (holder, behind) = (NodeId(1), NodeId(2));
+    let mut identity = Identity::read(kept.path()).unwrap().unwrap();
+    identity.age += 1_000;
+    identity.write(kept.path()).unwrap();
+    started(&mut cluster, id);
+    cluster.kill(behind);
+    let index = cluster.write(10);
+    cluster.wait_for_applied(holder, index);
+    let log = cluster.controller(holder).node.log().unwrap();
+    cluster.on(holder, async move { log.sync().await }).unwrap();
+    cluster.kill(holder);
+    cluster.kill(id);
+    cluster.start(behind, None);
+    cluster.start_from(id, kept);
+    let index = cluster.write(11);
+    for forgetful in [behind, id] {
+        cluster.wait_for_applied(forgetful, index);
+    }
+    for _ in 0..2 {
+        cluster.start(holder, None);
+        let controller = cluster.controller(holder).clone();
+        let reason = cluster.on(holder, controller.failed());
+        assert!(reason.contains("the quorum has gone back in time"), "{reason}");
+        assert!(controller.wait_while_forked().now_or_never().is_none());
+        drop(controller);
+        cluster.kill(holder);
+    }
+    cluster.kill(id);
+    cluster.start(id, None);
+    cluster.wait_for_applied(id, cluster.write(12));
+}
+
 /// Otherwise a message to two nodes could have the third node's store set aside.
 #[test]
 fn a_stranger_cannot_tell_of_a_stores_age() {
@@ -233,6 +270,7 @@ fn a_stranger_cannot_tell_of_a_stores_age() {
             node_id: id.0,
             cluster_id: cluster_id.clone(),
             store: Some(told.to_wire()),
+            committed: None,
         };
         let address = &cluster.addresses[&NodeId(1)];
         let telling = async {

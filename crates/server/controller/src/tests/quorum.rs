@@ -224,6 +224,31 @@ fn a_lagging_survivor_with_the_higher_id_does_not_lead() {
     the_survivor_with_the_log_leads(2, 3);
 }
 
+/// The leader's own calls still pass, so Raft alone would never replace it.
+#[test]
+fn a_leader_that_no_follower_can_reach_steps_down() {
+    let (mut cluster, leader, index) = Cluster::with_entry();
+    let silent = std::net::TcpListener::bind(free_address()).unwrap();
+    let followers: Vec<NodeId> = cluster.alive().into_iter().filter(|id| *id != leader).collect();
+    for &id in &followers {
+        cluster
+            .wrong
+            .insert((id, leader), silent.local_addr().unwrap().to_string());
+        cluster.kill(id);
+        cluster.start(id, None);
+        cluster.wait_for_applied(id, index);
+    }
+    let old = cluster.running(leader).raft_id;
+    cluster.wait_for_metrics(followers[0], "another node leads", |metrics| {
+        metrics.current_leader.is_some_and(|id| id != old)
+    });
+    let mut acting = cluster.controller(leader).node.acting.subscribe();
+    cluster.on(leader, async move {
+        assert!(acting.wait_for(Option::is_none).await.is_ok())
+    });
+    assert!(cluster.write(11) > index);
+}
+
 #[test]
 fn a_living_leader_survives_rumours() {
     let cluster = Cluster::started(3);

@@ -47,6 +47,16 @@ macro_rules! refused {
     };
 }
 
+/// Drops the traffic to the victim's gRPC port. The victim's own connections still work.
+const BLOCK_PORT: &[Step] = &[
+    Step::LinkFault(Ways::TowardsVictims, LinkFault::GrpcPortBlocked),
+    Step::LeadersMoved,
+    Step::WritesBack,
+    seconds(3),
+    Step::Clear,
+    Step::InSync,
+];
+
 pub const FAULTS: &[Fault] = &[
     of_network(
         1,
@@ -191,17 +201,6 @@ pub const FAULTS: &[Fault] = &[
         )
         .within(2000)
     },
-    of_network(
-        61,
-        "block-leader-port",
-        Target::Leader,
-        &[
-            Step::LinkFault(Ways::TowardsVictims, LinkFault::GrpcPortBlocked),
-            Step::LeadersMoved,
-            Step::WritesBack,
-            seconds(3),
-            Step::Clear,
-            Step::InSync,
-        ],
-    ),
+    of_network(61, "block-leader-port", Target::Leader, BLOCK_PORT),
+    of_network(61, "block-controller-port", Target::LeaderAndController, BLOCK_PORT),
 ];
