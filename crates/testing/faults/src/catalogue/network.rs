@@ -203,4 +203,18 @@ pub const FAULTS: &[Fault] = &[
     },
     of_network(61, "block-leader-port", Target::Leader, BLOCK_PORT),
     of_network(61, "block-controller-port", Target::LeaderAndController, BLOCK_PORT),
+    of_network(
+        61,
+        "block-candidate-port",
+        Target::Leader,
+        &[
+            Step::LinkFault(Ways::TowardsVictims, LinkFault::GrpcPortBlocked),
+            // The active controller's lease lapses, so the victim, which hears no heartbeats, wins the election.
+            Step::Another(&[Step::Pause, Step::Wait(Duration::from_millis(1_500)), Step::Resume]),
+            Step::LeadersMoved,
+            Step::WritesBack,
+            Step::Clear,
+            Step::InSync,
+        ],
+    ),
 ];
