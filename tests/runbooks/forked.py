@@ -1,5 +1,5 @@
-"""Node 1 returns from a snapshot, and forms a majority with node 3, which has missed the same writes. Node 2 has the only
-copy of those records, above its stored high watermark. That node must stop, and a quorum recovery must save the records."""
+"""Node 1 returns from a snapshot, and forms a majority with node 3, which has missed the same writes. Only node 2 has
+those records, above its stored high watermark. That node must stop, and a quorum recovery must save the records."""
 
 import shutil
 import signal

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use crate::node::Node;
 use crate::raft::LogId;
+use crate::store::LogStore;
 
 /// How long the log must be idle before its committed index gets a sync of its own. A failover does not wait for that sync.
 const IDLE_TIME: Duration = Duration::from_millis(100);
@@ -22,12 +23,15 @@ pub async fn has_forked(node: &Node, theirs: LogId) -> io::Result<bool> {
     let Some(committed) = log.committed() else {
         return Ok(false);
     };
-    let entries = log.try_get_log_entries(theirs.index..=theirs.index).await?;
-    Ok(contradicts(
-        committed,
-        entries.first().map(|entry| entry.log_id),
-        theirs,
-    ))
+    let own = id_at(&mut log, theirs.index).await?;
+    // Between the arrival of a snapshot and the purge, a log can have stale entries below its committed index.
+    let is_current = id_at(&mut log, committed.index).await? == Some(committed);
+    Ok(contradicts(committed, own.filter(|_| is_current), theirs))
+}
+
+async fn id_at(log: &mut LogStore, index: u64) -> io::Result<Option<LogId>> {
+    let entries = log.try_get_log_entries(index..=index).await?;
+    Ok(entries.first().map(|entry| entry.log_id))
 }
 
 /// `own` is this log's entry at the index of `theirs`, unless that entry is purged or missing. Leader ids never fall along a log.
