@@ -1,11 +1,12 @@
 """Node 1 returns from a snapshot, and forms a majority with node 3, which has missed the same writes. Only node 2 has
-those records, above its stored high watermark. That node must stop, and a quorum recovery must save the records."""
+those records, above its stored high watermark. That node must stop, and the operator exports the records."""
 
+import json
 import shutil
 import signal
 
 from cluster import PATIENCE, Cluster, say, until
-from steps import leaders, metric, move
+from steps import leaders, move
 
 LOST = [f"lost {number}" for number in range(20)]
 
@@ -19,20 +20,26 @@ def run(klamm: str) -> None:
         log = (holder.folder / "log").read_text()
         assert "the quorum has gone back in time" in log and "truncating the log" not in log
 
-        for number in (1, 3):
-            cluster.kill(number)
-        for number in (1, 2):
-            shutil.rmtree(cluster.nodes[number].data / "quorum")
-        survivor = cluster.nodes[3]
-        recover = ["--data-dir", str(survivor.data), "--node", "3", "--address", survivor.grpc]
-        cluster.run("quorum", "recover", *recover, bootstrap=survivor.kafka)
-        cluster.start_all()
-        until("the records set aside", lambda: metric(cluster, 2, "klamm_broker_set_aside_bytes"))
-        export = str(cluster.scratch / "orders-0.jsonl")
-        cluster.run("set-aside", "export", "orders-0", "--data-dir", str(holder.data), "--to", export)
-        cluster.run("set-aside", "import", "orders", "--file", export)
+        old = holder.data.rename(cluster.scratch / "old")
+        recover_from_node_3(cluster)
+        (old / "orders-0").rename(old / "orders-0.old-stray")
+        exported = cluster.run("set-aside", "export", "orders-0", "--data-dir", str(old)).splitlines()
+        present = cluster.read("orders")
+        missing = [line for line in exported if json.loads(line)["value"] not in present]
+        cluster.run("set-aside", "import", "orders", input="\n".join(missing))
         assert cluster.read("orders") == ["first", "newer", *LOST]
         say("the forgotten records are in the topic again")
+
+
+def recover_from_node_3(cluster: Cluster) -> None:
+    """Node 2 may have exposed node 1's copy, which leaves only one voter."""
+    for number in (1, 3):
+        cluster.kill(number)
+    shutil.rmtree(cluster.nodes[1].data / "quorum")
+    survivor = cluster.nodes[3]
+    arguments = ["--data-dir", str(survivor.data), "--node", "3", "--address", survivor.grpc]
+    cluster.run("quorum", "recover", *arguments, bootstrap=survivor.kafka)
+    cluster.start_all()
 
 
 def fork(cluster: Cluster) -> None:

@@ -159,8 +159,7 @@ async fn ask_all(node: &Node, told: &mut BTreeMap<NodeId, Option<Instant>>) -> B
         let request = wire::HelloRequest {
             node_id: node.node_id().0,
             cluster_id,
-            store: None,
-            committed: None,
+            ..Default::default()
         };
         let answer = timeout(ASK_TIMEOUT + node.allowance(*id), client(channel).hello(request)).await;
         Some((*id, answer.ok()?.map(Response::into_inner)))

@@ -265,7 +265,7 @@ async fn elect(running: &Running, dead: RaftId) {
     let rank = rank(running, &metrics.membership_config, dead, last).await;
     let stagger = || (STAGGER + running.allowance()) * rank;
     let mut turn = Instant::now() + stagger();
-    let mut seen = vote;
+    let (mut seen, mut has_campaigned) = (vote, false);
     for _ in 0..CAMPAIGNS_MAX {
         if wait_for_leader(running, &vote, turn).await {
             return;
@@ -277,7 +277,9 @@ async fn elect(running: &Running, dead: RaftId) {
             turn = Instant::now() + CAMPAIGN_TIME + running.allowance() + stagger();
             continue;
         }
-        tracing::info!(dead, rank, "starting an election because the leader is down");
+        if !std::mem::replace(&mut has_campaigned, true) {
+            tracing::info!(dead, rank, "starting an election because the leader is down");
+        }
         if raft.trigger().elect(true).await.is_err() {
             return;
         }

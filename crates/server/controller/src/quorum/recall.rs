@@ -20,6 +20,7 @@ use openraft::StorageHelper;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::claim::{Claim, Outdated, Recalled, suffices};
+use super::fork::{self, Fingerprint};
 use crate::node::{Node, Running};
 use crate::peers::client;
 use crate::raft::convert::{log_id_from_wire, log_id_to_wire};
@@ -60,10 +61,10 @@ pub enum RecallError {
     #[error("setting aside an old copy of the quorum's store: {0}")]
     Replace(String),
     #[error(
-        "the quorum has gone back in time: node {node} lacks entry {index}, which this node knows to be committed; \
-         this node may have the only copy of acknowledged records, so keep its data directory and use `klamm quorum recover`"
+        "the quorum has gone back in time: node {0} lacks metadata that this node knows to be committed; \
+         this data directory may have the only copy of acknowledged records, so keep it, and start with an empty one"
     )]
-    Forked { node: NodeId, index: u64 },
+    Forked(NodeId),
 }
 
 /// Asks the other controllers what they remember of this store, until enough have answered. Raft must not run yet.
@@ -71,10 +72,11 @@ pub async fn confirm(node: &Arc<Node>, raft_id: RaftId) -> Result<Standing, Reca
     let (membership, mut claim) = read_store(node, raft_id).await?;
     claim.age = raise(node, raft_id).await.map_err(RecallError::Age)?;
     let addresses = addresses(node, raft_id, &membership);
+    let committed = fork::last_committed(node).await;
     let check = Check {
         claim: &claim,
         membership: &membership,
-        committed: node.log().and_then(|log| log.committed()),
+        committed: committed.map_err(|error| RecallError::Read(error.to_string()))?,
     };
     let mut told = Instant::now();
     let mut rounds = 0;
@@ -97,19 +99,18 @@ pub async fn confirm(node: &Arc<Node>, raft_id: RaftId) -> Result<Standing, Reca
         if asked_enough && suffices(&membership, raft_id, &heard) {
             return Ok(Standing::Current);
         }
-        if asked_enough
-            && let Some((forked, entry)) = answers
-                .iter()
-                .find(|answer| check.has_forked(answer))
-                .zip(check.committed)
-        {
-            let (node, index) = (forked.node_id, entry.index);
-            return Err(RecallError::Forked { node, index });
+        // Between two nodes that are both starting, a third one decides which log the quorum continues.
+        let forked = answers
+            .iter()
+            .find(|answer| answer.takes_part && check.has_forked(answer));
+        if let Some(forked) = forked.filter(|_| asked_enough) {
+            return Err(RecallError::Forked(forked.node_id));
         }
         if told.elapsed() > COMPLAINT_INTERVAL {
             told = Instant::now();
             tracing::info!(
                 ?heard,
+                logs_differ = *node.may_have_forked.borrow(),
                 "too few controllers have responded to confirm that this store is current"
             );
         }
@@ -246,7 +247,7 @@ fn addresses(node: &Node, raft_id: RaftId, membership: &Membership) -> BTreeMap<
 struct Check<'a> {
     claim: &'a Claim,
     membership: &'a Membership,
-    committed: Option<LogId>,
+    committed: Option<Fingerprint>,
 }
 
 impl Check<'_> {
@@ -263,6 +264,7 @@ struct Answer {
     recalled: Recalled,
     committed: Option<LogId>,
     has_forked: bool,
+    takes_part: bool,
 }
 
 /// Each answer is checked at once, so that a silent controller does not delay the node's broker.
@@ -272,13 +274,15 @@ async fn ask(
     age: StoreAge,
     check: Option<&Check<'_>>,
 ) -> Vec<Answer> {
+    let committed = check.and_then(|check| check.committed);
     let asked = addresses.iter().map(|(id, address)| async move {
         let channel = node.config.dialer.kept(*id, address).ok()?;
         let request = wire::HelloRequest {
             node_id: node.node_id().0,
             cluster_id: node.config.identity.cluster_bytes(),
             store: Some(age.to_wire()),
-            committed: check.and_then(|check| check.committed.as_ref()).map(log_id_to_wire),
+            committed: committed.map(|entry| log_id_to_wire(&entry.id)),
+            committed_checksum: committed.and_then(|entry| entry.checksum),
         };
         let reply = timeout(ASK_TIMEOUT + node.allowance(*id), client(channel).hello(request))
             .await
@@ -292,13 +296,17 @@ async fn ask(
         } else {
             recalled
         };
+        // The node with the longer log can tell.
+        let theirs = Fingerprint::from_wire(reply.committed.as_ref(), reply.committed_checksum);
+        let has_forked = reply.has_forked || fork::has_forked(node, check.and(theirs)).await.unwrap_or(false);
         let answer = (reply.node_id == id.0).then_some(Answer {
             node_id: *id,
             raft_id: reply.raft_id,
             store_id: Uuid::from_slice(&reply.store_id),
             recalled,
             committed: reply.committed.as_ref().map(log_id_from_wire),
-            has_forked: reply.has_forked,
+            has_forked,
+            takes_part: reply.takes_part,
         })?;
         if let Some(check) = check {
             if check.has_forked(&answer) {

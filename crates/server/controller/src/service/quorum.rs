@@ -26,9 +26,10 @@ use super::{Answer, check_cluster, check_origin, running};
 use crate::node::{Node, Running};
 use crate::peers::client;
 use crate::quorum::bootstrap::{self, FoundError};
+use crate::quorum::fork::{self, Fingerprint};
 use crate::quorum::voters::{self, VoterAction, VoterChange, VotersError};
-use crate::quorum::{describe, election, fork, recall};
-use crate::raft::convert::{self, Malformed, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire};
+use crate::quorum::{describe, election, recall};
+use crate::raft::convert::{self, Malformed, log_id_to_wire, vote_from_wire, vote_to_wire};
 use crate::raft::snapshot::{SNAPSHOT_BYTES_MAX, State};
 use crate::raft::{LogId, Raft, Snapshot};
 use crate::system::blocking;
@@ -266,13 +267,11 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
 pub async fn hello(node: &Node, request: &wire::HelloRequest) -> Result<wire::HelloReply, Status> {
     let recalled = recall::remember(node, request).await;
     let recalled = recalled.map_err(|error| Status::unavailable(format!("recording the store's age: {error}")))?;
-    let has_forked = match &request.committed {
-        Some(theirs) => fork::has_forked(node, log_id_from_wire(theirs)).await,
-        None => Ok(false),
-    };
-    let has_forked = has_forked.map_err(|error| Status::unavailable(format!("reading the quorum's log: {error}")))?;
+    let unreadable = |error| Status::unavailable(format!("reading the quorum's log: {error}"));
+    let theirs = Fingerprint::from_wire(request.committed.as_ref(), request.committed_checksum);
+    let has_forked = fork::has_forked(node, theirs).await.map_err(unreadable)?;
+    let committed = fork::last_committed(node).await.map_err(unreadable)?;
     let lost = node.has_lost_its_store();
-    let committed = node.log().and_then(|log| log.committed());
     let stored = node.stored();
     Ok(wire::HelloReply {
         node_id: stored.node_id.0,
@@ -284,8 +283,10 @@ pub async fn hello(node: &Node, request: &wire::HelloRequest) -> Result<wire::He
         lost,
         known: recalled.known.map(|known| known.to_wire()),
         promised: recalled.promised.map(|promise| promise.to_wire()),
-        committed: committed.as_ref().map(log_id_to_wire),
+        committed: committed.map(|entry| log_id_to_wire(&entry.id)),
+        committed_checksum: committed.and_then(|entry| entry.checksum),
         has_forked,
+        takes_part: node.running().is_some(),
     })
 }
 

@@ -133,7 +133,7 @@ pub fn state_key(name: &str) -> Vec<u8> {
     key
 }
 
-fn checksum(body: &[u8]) -> u32 {
+pub fn checksum(body: &[u8]) -> u32 {
     crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, body) as u32
 }
 

@@ -270,7 +270,7 @@ fn a_stranger_cannot_tell_of_a_stores_age() {
             node_id: id.0,
             cluster_id: cluster_id.clone(),
             store: Some(told.to_wire()),
-            committed: None,
+            ..Default::default()
         };
         let address = &cluster.addresses[&NodeId(1)];
         let telling = async {
