@@ -1,7 +1,7 @@
-//! Detects a quorum that has lost a committed entry, as it can after an undetected old copy has formed a majority.
+//! Detects the loss of a committed entry. A quorum can lose one if an undetected old copy of a store forms a majority.
 //!
-//! A node that still has the entry may also have the only copy of acknowledged records. That node must stop before its
-//! broker truncates those records, so it asks the other controllers about its last committed entry when it starts.
+//! A node that still has the entry may also have the only copy of acknowledged records, and must stop before its broker
+//! truncates them. Each starting controller therefore compares its last committed entry with the other controllers' logs.
 
 use std::io;
 use std::sync::Arc;
@@ -16,10 +16,11 @@ use crate::raft::convert::log_id_from_wire;
 use crate::raft::{Command, LogId, Payload};
 use crate::store::codec;
 
-/// How long the log must be idle before its committed index gets a sync of its own. A failover does not wait for that sync.
+/// How long the log must be idle before its committed index gets a sync of its own. Without this delay, the next entry of
+/// a failover would queue behind that sync.
 const IDLE_TIME: Duration = Duration::from_millis(100);
 
-/// Identifies an entry. Its id is not enough, because a forgetful node can win the same term twice.
+/// Identifies an entry. The log id is not enough, because a forgetful node can win the same term twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
     pub id: LogId,
@@ -34,13 +35,19 @@ impl Fingerprint {
     }
 }
 
+/// The last entry that this node knows to be committed, without its checksum.
+pub fn last_committed_id(node: &Node) -> Option<Fingerprint> {
+    let id = node.log()?.committed()?;
+    Some(Fingerprint { id, checksum: None })
+}
+
 /// The last entry that this node knows to be committed.
 pub async fn last_committed(node: &Node) -> io::Result<Option<Fingerprint>> {
-    let Some(id) = node.log().and_then(|log| log.committed()) else {
+    let Some(last) = last_committed_id(node) else {
         return Ok(None);
     };
-    let stored = entry_at(node, id.index).await?.filter(|entry| entry.id == id);
-    Ok(stored.or(Some(Fingerprint { id, checksum: None })))
+    let stored = entry_at(node, last.id.index).await?;
+    Ok(stored.filter(|entry| entry.id == last.id).or(Some(last)))
 }
 
 /// Whether this node's committed log rules out an entry that another node knows to be committed.

@@ -1,6 +1,7 @@
 //! Transfers the quorum's leadership before a shutdown, after the leader's removal from the voters, and away from a node
 //! that is unreachable or whose broker is demoted.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_metadata::Image;
@@ -33,10 +34,14 @@ pub fn should_yield(running: &Running, metrics: &Metrics, image: &Image) -> bool
 /// Whether a majority of the voters hears this leader, but cannot connect to it. Raft needs only the leader's outbound
 /// connections. Brokers need inbound ones, so such a leader would fence them all.
 pub fn is_unreachable(running: &Running, metrics: &Metrics) -> bool {
-    let cut_off = running.peers.cut_off.lock().clone();
-    let voters = || metrics.membership_config.voter_ids();
-    let witnesses = voters().filter(|&id| cut_off.contains(&id) && is_alive(running, metrics, id));
-    running.leadership().is_some() && witnesses.count() > voters().count() / 2
+    let mut witnesses = running.peers.cut_off.lock().clone();
+    witnesses.retain(|&id| is_alive(running, metrics, id));
+    running.leadership().is_some() && is_majority(&witnesses, &metrics.membership_config.voter_ids().collect())
+}
+
+/// Learners do not count. Neither does a minority of voters, whose own network is the likelier fault.
+fn is_majority(witnesses: &BTreeSet<RaftId>, voters: &BTreeSet<RaftId>) -> bool {
+    witnesses.intersection(voters).count() * 2 > voters.len()
 }
 
 fn is_demoted(running: &Running, image: &Image, id: RaftId) -> bool {
@@ -81,5 +86,25 @@ pub async fn hand_over(running: &Running, image: &Image) {
         .is_err()
     {
         tracing::info!("no other controller took over in time");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_majority_of_voters_deposes_the_leader() {
+        for (case, witnesses, voters, expected) in [
+            ("nobody", vec![], 1..=3, false),
+            ("one of three", vec![2], 1..=3, false),
+            ("two of three", vec![2, 3], 1..=3, true),
+            ("a voter and two learners", vec![2, 4, 5], 1..=3, false),
+            ("half", vec![2, 3], 1..=4, false),
+            ("three of five", vec![2, 3, 5], 1..=5, true),
+        ] {
+            let witnesses = witnesses.into_iter().collect();
+            assert_eq!(is_majority(&witnesses, &voters.collect()), expected, "{case}");
+        }
     }
 }

@@ -270,7 +270,11 @@ pub async fn hello(node: &Node, request: &wire::HelloRequest) -> Result<wire::He
     let unreadable = |error| Status::unavailable(format!("reading the quorum's log: {error}"));
     let theirs = Fingerprint::from_wire(request.committed.as_ref(), request.committed_checksum);
     let has_forked = fork::has_forked(node, theirs).await.map_err(unreadable)?;
-    let committed = fork::last_committed(node).await.map_err(unreadable)?;
+    // Only a starting caller compares entries, so the other calls do not read the log.
+    let committed = match theirs {
+        Some(_) => fork::last_committed(node).await.map_err(unreadable)?,
+        None => fork::last_committed_id(node),
+    };
     let lost = node.has_lost_its_store();
     let stored = node.stored();
     Ok(wire::HelloReply {
