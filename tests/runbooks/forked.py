@@ -46,6 +46,8 @@ def fork(cluster: Cluster) -> None:
     for number in cluster.nodes:
         cluster.start(number, f"controllers={cluster.voters()}", "checkpoint_interval_ms=3600000")
     cluster.all_in_sync()
+    # If the new controller fences node 2 after node 1, the election waits for node 2's log.
+    cluster.run("config", "alter", "--cluster", "klamm.election.wait.ms=1000")
     cluster.run("topic", "create", "orders", "--partitions", "1", "--replication-factor", "3")
     move(cluster, "orders", [2, 1, 3])
     cluster.write("orders", ["first"])

@@ -11,7 +11,9 @@ use tempfile::TempDir;
 
 use super::harness::{Cluster, LIMIT};
 use crate::peers::client;
+use crate::quorum::fork;
 use crate::quorum::voters::matched;
+use crate::raft::convert::log_id_to_wire;
 use crate::store::Identity;
 use crate::store::identity::StoreAge;
 
@@ -252,6 +254,51 @@ fn a_node_stops_if_the_quorum_has_lost_a_committed_entry() {
     cluster.kill(id);
     cluster.start(id, None);
     cluster.wait_for_applied(id, cluster.write(12));
+}
+
+/// A forgetful node can win the same term twice, and then writes other records under the same log id.
+#[test]
+fn an_entry_with_the_same_id_and_other_records_is_a_fork() {
+    let (cluster, id) = (Cluster::started(1), NodeId(1));
+    cluster.wait_for_applied(id, cluster.write(10));
+    let node = &cluster.controller(id).node;
+    let own = cluster.on(id, fork::last_committed(node)).unwrap().unwrap();
+    let ask = |committed_checksum: Option<u32>| {
+        let request = HelloRequest {
+            committed: committed_checksum.map(|_| log_id_to_wire(&own.id)),
+            committed_checksum,
+            ..Default::default()
+        };
+        let channel = async { Dialer::default().lazy(id, &cluster.addresses[&id]).unwrap() };
+        let reply = cluster
+            .runtime
+            .block_on(async { client(channel.await).hello(request).await });
+        let reply = reply.unwrap().into_inner();
+        (reply.has_forked, reply.committed_checksum)
+    };
+    let checksum = own.checksum.unwrap();
+    assert_eq!(ask(Some(checksum)), (false, own.checksum));
+    assert_eq!(ask(Some(!checksum)), (true, own.checksum));
+    assert_eq!(ask(None), (false, None));
+}
+
+/// Without this sync, a node that is killed would forget that its last entry is committed.
+#[test]
+fn an_idle_log_syncs_its_committed_index() {
+    let (cluster, id) = (Cluster::started(1), NodeId(1));
+    let sync_time = cluster.controller(id).node.log().unwrap().sync_time;
+    // On a busy machine the sync can precede the reset, so the test makes several attempts.
+    let has_synced = (10..20).any(|broker| {
+        // A lone voter syncs an entry before it applies that entry.
+        cluster.wait_for_applied(id, cluster.write(broker));
+        sync_time.record(Duration::ZERO);
+        let deadline = Instant::now() + LIMIT / 10;
+        while sync_time.get().is_zero() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        !sync_time.get().is_zero()
+    });
+    assert!(has_synced);
 }
 
 /// Otherwise a message to two nodes could have the third node's store set aside.
