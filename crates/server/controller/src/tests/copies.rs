@@ -289,7 +289,7 @@ fn an_idle_log_syncs_its_committed_index() {
     let sync_time = cluster.controller(id).node.log().unwrap().sync_time;
     // On a busy machine the sync can precede the reset, so the test makes several attempts.
     let has_synced = (10..20).any(|broker| {
-        // A lone voter syncs an entry before it applies that entry.
+        // With a single voter, the append is synced before the write returns, so any later sync is the idle sync.
         cluster.wait_for_applied(id, cluster.write(broker));
         sync_time.record(Duration::ZERO);
         let deadline = Instant::now() + LIMIT / 10;
